@@ -1,7 +1,7 @@
-//! What every agent of a job says to its lead, and hears from it.
+//! The message protocol between a job's agents and their lead.
 //!
-//! Worker, critic and planner differ in what they ask and in what they make of the answer; the protocol with the
-//! lead is one. Reports carry task and attempt, so that a late word of an attempt that is gone changes nothing.
+//! Workers, critics and planners all use the same protocol. Every report carries its task and attempt, so a late
+//! message from an earlier attempt has no effect.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use crate::dispatch::{CallIntent, CallOrder};
 
 pub use anthill_contracts::fault::AgentFailure;
 
-/// Which agent of a task speaks.
+/// The function that an agent performs for its task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AgentKind {
-    /// Turns the task into an artifact.
+    /// Produces the task's artifact.
     Worker,
     /// Reviews the newest version of the artifact.
     Critic,
@@ -32,7 +32,7 @@ pub enum AgentKind {
 }
 
 impl AgentKind {
-    /// The word used in logs and metrics.
+    /// Returns the label used in logs and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Worker => WORKER,
@@ -42,147 +42,128 @@ impl AgentKind {
     }
 }
 
-/// One agent of one attempt.
+/// Identifies an agent within a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AgentKey {
-    /// The task.
     pub task_id: TaskId,
-    /// The attempt.
     pub attempt: u32,
-    /// Which of the task's agents.
     pub kind: AgentKind,
 }
 
-/// What the lead hears.
+/// A message from an agent to its lead.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AgentReport {
-    /// Who speaks.
     pub from: AgentKey,
-    /// What it says.
     pub news: AgentEvent,
 }
 
-/// A step that an agent wants to take.
+/// A request to reserve budget for a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reservation {
-    /// The step.
     pub step_id: StepId,
-    /// The most that it may cost.
+    /// The worst-case cost.
     pub amount: Amount,
-    /// The most that it may cost at the lowest acceptable output limit, if the limit may be lowered.
+    /// The worst-case cost at the lowest acceptable output limit, if the limit may be lowered.
     pub floor: Option<Amount>,
 }
 
-/// What an agent has to say.
+/// A request or result that an agent sends to its lead.
 #[derive(Debug, Clone, PartialEq)]
 pub enum AgentEvent {
-    /// It wants to take a step that costs at most this much.
+    /// Requests budget for a step.
     Reserve(Reservation),
-    /// The same for a step that only reads the job's documents within this process. It has no effect and no price, so it may be
-    /// granted before its reservation is durable. So may a call of the model endpoint, whose [`Self::Asks`] makes that durable before it is sent.
+    /// Like [`Self::Reserve`], for a step that only reads the job's documents in this process. Such a step is free and
+    /// has no side effects, so it may be granted before its reservation is durable. Calls of the model endpoint also
+    /// use this, because [`Self::Asks`] makes their reservation durable before they are sent.
     ReserveRead(Reservation),
-    /// The same for a model call beside others of its task. If it does not fit whole and at once, it is refused without further effect.
+    /// Like [`Self::Reserve`], for a model call that runs concurrently with others of its task. If the full amount is
+    /// not available immediately, the request is rejected with no other effect.
     ReserveBeside(Reservation),
-    /// Its request for this step is about to go out to the model. It waits until that is on record.
+    /// The step's model request is about to be sent. The agent waits until this is journaled.
     Asks(StepId),
-    /// A tenant's budget has lowered the most that this step's request may cost. It precedes [`Self::Asks`].
+    /// The tenant's budget has lowered the maximum cost of the step's request. Sent before [`Self::Asks`].
     Lowered(StepId, Amount),
-    /// In this step it claims the work of this name, and waits for the answer.
+    /// Claims the named piece of work in this step. The agent waits for the decision.
     Claims(StepId, String),
-    /// It is ready to make this call, and waits for an order.
+    /// The agent is ready to make this tool call, and waits for an order.
     Calls(Arc<CallIntent>),
-    /// It has sent or probed its write as ordered, and waits for the next order.
+    /// The agent has sent or probed its write as ordered, and waits for the next order.
     Called(WriteOutcome),
-    /// The work or the verdict that it reports next has this warning.
+    /// A warning about the work or verdict that the agent reports next.
     Warned(TaskWarning),
-    /// It has stopped as ordered by [`CallOrder::Stop`].
+    /// The agent has stopped in response to [`CallOrder::Stop`].
     Stopped,
-    /// It has taken a step.
+    /// The agent has completed a step.
     StepTaken {
-        /// The step with what it cost.
+        /// The step and its cost.
         step: Box<StepRecord>,
-        /// The bodies that the record names.
+        /// The blobs that the record references.
         bodies: Vec<Blob>,
-        /// Its changes to the task's copy of the workspace. One frame holds both, so a resumed agent finds the files it knows.
+        /// The step's changes to the task's copy of the workspace. They are journaled in the same frame as the step, so
+        /// a resumed agent sees the files that it expects.
         edit: Option<Box<Blob>>,
-        /// The step that it wants to take next, so that one frame holds both.
+        /// The reservation for the next step, so that it can share a frame with this one.
         next: Option<Reservation>,
     },
-    /// It has posted a version to the blackboard, and is done.
+    /// The agent has posted a version to the blackboard and is done.
     Posted {
-        /// The version.
         version: Arc<ArtifactVersion>,
-        /// Its body.
+        /// The version's content.
         body: Blob,
-        /// What it has learned.
+        /// The lessons that the agent proposes.
         lessons: Vec<Proposal>,
     },
-    /// It has reviewed the newest version, and is done.
-    Reviewed {
-        /// The verdict.
-        review: Review,
-    },
-    /// It has accepted a proposal to the artifact of another task, merged with the newest version, and is done.
+    /// The agent has reviewed the newest version and is done.
+    Reviewed { review: Review },
+    /// The agent has accepted a proposed change to another task's artifact, has merged it with the newest version, and
+    /// is done.
     Merged(Box<Merged>),
-    /// It has reviewed work together with its task's copy of the workspace, merged with the newest state, and is done.
+    /// The agent has reviewed work after rebasing the task's copy of the workspace onto the newest state, and is done.
     Rebased {
-        /// The merged copy.
         copy: MergedCopy,
         /// The verdict: [`Self::Reviewed`] or [`Self::Merged`].
         verdict: Box<Self>,
     },
-    /// It proposes a plan, and is done.
+    /// The agent has finished planning.
     Planned {
-        /// The plan, or why there is none.
+        /// The plan, or the reasons why planning failed.
         proposal: Result<Plan, Vec<String>>,
-        /// Who wrote it.
         author: String,
     },
-    /// It is done and has nothing to show.
+    /// The agent is done and has no output.
     Finished,
-    /// Documents that it builds on are not what they were when the job listed them.
-    InputsChanged {
-        /// Their paths.
-        paths: Vec<String>,
-    },
-    /// Its model is unavailable, and it is to be started again with that model's fallback.
-    FallsBack {
-        /// The model.
-        from: ModelName,
-        /// Its fallback.
-        to: ModelName,
-    },
-    /// It could not do it.
-    Failed {
-        /// Why.
-        failure: AgentFailure,
-    },
-    /// It may not go on, and neither may the job: this has to change first.
+    /// Some of the agent's input documents have changed since the job listed them.
+    InputsChanged { paths: Vec<String> },
+    /// The agent's model is unavailable, so the agent must be restarted with the fallback model.
+    FallsBack { from: ModelName, to: ModelName },
+    /// The agent has failed.
+    Failed { failure: AgentFailure },
+    /// The agent is blocked, and the whole job must pause until the blocker is resolved.
     Held(Box<Obstacle>),
 }
 
-/// What has come of a proposal.
+/// An accepted proposal, merged with the newest version of its artifact.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Merged {
-    /// The verdict, which accepts it.
+    /// The accepting verdict.
     pub review: Review,
-    /// What is to be the next version of the artifact.
+    /// The next version of the artifact.
     pub version: Arc<ArtifactVersion>,
-    /// Its body.
+    /// The version's content.
     pub body: Blob,
 }
 
-/// A task's changes on top of the newest state of the workspace.
+/// A task's changes, rebased onto the newest state of the workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MergedCopy {
-    /// Number of merges in that state.
+    /// The number of merges in that state.
     pub onto: u32,
     /// The changes that remain, if any.
     pub changes: Option<Blob>,
 }
 
 impl AgentEvent {
-    /// Whether the agent says nothing after this, and stops.
+    /// Whether this is the agent's last report before it stops.
     pub const fn is_final(&self) -> bool {
         match self {
             Self::Reserve(_)
@@ -210,20 +191,21 @@ impl AgentEvent {
     }
 }
 
-/// What an agent hears.
+/// A message from the lead to an agent.
 #[derive(Debug, Clone, PartialEq)]
 pub enum AgentCommand {
-    /// The reservation of the step is durable.
+    /// The step's reservation is granted. It is durable, unless it was requested with [`AgentEvent::ReserveRead`].
     Granted(StepId),
-    /// The reservation of the step is durable, but covers only this amount: the output limit is lowered to its `tokens_out`.
+    /// The step's reservation is durable, but covers only this amount. The output limit is lowered to the amount's
+    /// `tokens_out`.
     GrantedLess(StepId, Amount),
-    /// The reservation of the step was refused.
+    /// The step's reservation was rejected.
     Refused(StepId, Dimension),
-    /// That the model is asked for the step is durable, and so it may be.
+    /// The journal durably records that the step's model request is being sent, so the agent may send it.
     MayAsk(StepId),
-    /// Whether what it has claimed in the step is its own; who holds that is durable.
+    /// Whether the agent won the step's claim. The claim's holder is durably recorded.
     Claimed(StepId, bool),
-    /// An order on its current call.
+    /// An order for the agent's current tool call.
     Call(CallOrder),
     /// The step is durable.
     Durable(StepId),

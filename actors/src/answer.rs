@@ -1,8 +1,9 @@
-//! A model's text as a value of its contract.
+//! Parses a model's answer into a value that satisfies a contract.
 //!
-//! Models wrap JSON in fences, thoughts and courtesies, and write drafts before it. [`objects`] finds every object that
-//! may be the answer, and the last one that fits the contract's schema is it: a draft never wins over what was written
-//! after it. Where none fits, the flaws of the last are told, so that every error names the place in the answer.
+//! Models wrap JSON in code fences, reasoning and pleasantries, and write drafts before it. [`objects`] finds all
+//! candidate objects, and the last one that matches the contract's schema is used, so a draft never wins over a later
+//! revision. If none matches, the violations of the last candidate are reported, so that each error points to a
+//! location in the answer.
 
 use anthill_bundle::Contract;
 use anthill_contracts::job::artifact::Violation;
@@ -19,10 +20,10 @@ pub mod written_calls;
 
 pub use objects::{Objects, objects};
 
-/// Most bytes of an answer.
+/// Maximum size of an answer.
 pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
-/// Reads the JSON object in a model's text that fits its contract: the work in it, without lessons.
+/// Extracts the JSON object that satisfies `contract` from a model's text, without its lessons.
 pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violation>> {
     if text.len() > ANSWER_BYTES_MAX {
         let detail = format!(
@@ -41,7 +42,8 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
             let value = found.values.into_iter().nth(position).unwrap_or_default();
             Ok(contract.work_in(value))
         }
-        // Where JSON broke, the objects behind the break are pieces of it, whose flaws would mislead.
+        // After a syntax error, the remaining objects are fragments of the broken one, so their violations would be
+        // misleading.
         None => match (found.flaw, found.values.last()) {
             (None, Some(last)) => Err(contract.violations(last)),
             (flawed, _) => Err(vec![violation(
@@ -52,7 +54,8 @@ pub fn parse_answer(text: &str, contract: &Contract) -> Result<Value, Vec<Violat
     }
 }
 
-/// Returns the violation of a text that lists different answers, of which [`parse_answer`] would silently take the last.
+/// Returns a violation if the text lists several different answers, of which [`parse_answer`] would silently use the
+/// last.
 pub(crate) fn list_violation(text: &str, contract: &Contract) -> Option<Violation> {
     let (found, listed) = objects::search(&text[..text.floor_char_boundary(ANSWER_BYTES_MAX)]);
     if listed < 2 {
@@ -78,8 +81,8 @@ fn violation(reason: ReasonCode, detail: String) -> Violation {
     Violation { reason, detail }
 }
 
-/// The lessons that an answer holds beside its work, as proposals: those of its last object. What is out of form is passed
-/// over: a lesson is a gift, and no reason to refuse good work.
+/// Returns the lessons in the answer's last object as proposals. Malformed lessons are skipped, because lessons are
+/// optional and must not cause good work to be rejected.
 pub fn lessons(text: &str) -> Vec<Proposal> {
     let value = Some(text)
         .filter(|text| text.len() <= ANSWER_BYTES_MAX)
@@ -92,7 +95,8 @@ pub fn lessons(text: &str) -> Vec<Proposal> {
     lessons.take(PROPOSALS_PER_RUN_MAX).collect()
 }
 
-/// A lesson as a proposal; nothing where it says nothing, such as the dots of the prompt's example, or too much.
+/// Converts a lesson to a proposal. Returns `None` if its text is too long or has no letters, like the `...` in the
+/// prompt's example.
 pub fn proposal_of(lesson: &LessonAnswer) -> Option<Proposal> {
     let text = lesson.text.split_whitespace().collect::<Vec<_>>().join(" ");
     let fits = text.contains(char::is_alphabetic) && text.len() <= SIGNAL_TEXT_BYTES_MAX;

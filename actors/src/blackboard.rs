@@ -1,7 +1,9 @@
-//! Blackboard: owns the artifacts of one job; its agents post to it and read from it.
-//! Parent: `Lead`, which starts it anew with what the journal has. Talks to: no actor.
-//! Survives a restart: everything that the journal holds. A version that its lead has not heard of is posted again.
-//! Invariants: see [`board::Board`]; a version is shown once the lead has journaled it, and never before.
+//! The blackboard actor, which owns a job's artifacts. The job's agents post and read versions.
+//!
+//! - Parent: `Lead`, which restarts it from the journal.
+//! - Talks to: no other actor.
+//! - Survives a restart: everything in the journal. A version that was not yet reported to the lead is posted again.
+//! - Invariants: see [`board::Board`]. A version is visible only after the lead has journaled it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,42 +21,42 @@ use crate::metrics;
 pub mod board;
 pub mod edits;
 
-/// Longest wait for the blackboard's answer, its restarts included.
+/// Timeout for a call to the blackboard, including any restarts.
 const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Wait before the next blackboard is asked, where the last one is gone.
+/// Delay before retrying a call while the blackboard is restarting.
 const RESTART_LOOK: Duration = Duration::from_millis(5);
 
-/// How many blackboards may die of one question. Those that die before they come to it do not count.
+/// Maximum number of crashes that one request may cause. Crashes before the request is dequeued do not count.
 const DEATHS_MAX: u32 = 3;
 
-/// Most messages that may wait: a question of each agent, and what the lead has recorded since.
+/// Mailbox capacity, which covers one request per agent plus the versions that the lead has journaled meanwhile.
 const WAITING_MAX: usize = 65_536;
 
-/// The way to the blackboard of one job. The handle outlives the actor: after a restart it finds the new one.
+/// A handle to a job's blackboard. It remains valid when the actor restarts.
 #[derive(Clone, Default)]
 pub struct BlackboardHandle {
     current: RestartableMailbox<BlackboardMessage>,
 }
 
-/// Failed to post, or to read.
+/// An error from posting to or reading from the blackboard.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BlackboardError {
-    /// The board refused.
+    /// The blackboard rejected the version.
     #[error(transparent)]
     Refused(#[from] PostError),
-    /// The board did not answer.
+    /// The blackboard did not reply.
     #[error("the blackboard is unavailable: {0}")]
     Mail(#[from] MailError),
 }
 
 impl BlackboardHandle {
-    /// Returns the number of messages in its mailbox.
+    /// Returns the number of messages in the blackboard's mailbox.
     pub fn backlog(&self) -> usize {
         self.current.backlog()
     }
 
-    /// Starts a blackboard behind this handle, under its lead, with the versions that the journal holds.
+    /// Spawns a blackboard with the journaled `versions`, links it to `lead`, and binds this handle to it.
     pub async fn open(
         &self,
         versions: Vec<Arc<ArtifactVersion>>,
@@ -70,7 +72,8 @@ impl BlackboardHandle {
         Ok(cell)
     }
 
-    /// Says that the journal has a version. A blackboard that is gone needs no word: the next one begins with it.
+    /// Notifies the blackboard that `version` is journaled. A closed mailbox is not an error, because the next
+    /// blackboard is restored from the journal.
     pub fn record(&self, version: Arc<ArtifactVersion>) -> Result<(), MailError> {
         match self
             .current
@@ -82,7 +85,7 @@ impl BlackboardHandle {
         }
     }
 
-    /// Posts a version; answers the version that now stands under its key.
+    /// Posts a version and returns the version now stored under its key.
     pub async fn post(&self, version: Arc<ArtifactVersion>) -> Result<Arc<ArtifactVersion>, BlackboardError> {
         let post = |reply| BlackboardMessage::Post {
             version: Arc::clone(&version),
@@ -91,7 +94,7 @@ impl BlackboardHandle {
         Ok(self.ask(post).await??)
     }
 
-    /// The versions of an artifact that the journal has, oldest first.
+    /// Returns the journaled versions of an artifact, oldest first.
     pub async fn history(
         &self,
         artifact_id: ArtifactId,
@@ -100,8 +103,7 @@ impl BlackboardHandle {
         Ok(self.ask(history).await?)
     }
 
-    /// Asks whichever blackboard lives, and the next one where it dies before it answers: a question asked twice has
-    /// one effect.
+    /// Sends a request, and retries it if the blackboard crashes before replying. All requests are idempotent.
     async fn ask<R: Send + 'static>(
         &self,
         build: impl Fn(Reply<R>) -> BlackboardMessage,
@@ -138,30 +140,28 @@ impl BlackboardHandle {
     }
 }
 
-/// The way back to who has asked.
+/// A reply port that records whether the blackboard has started to handle the request.
 struct Reply<R> {
     port: RpcReplyPort<R>,
     is_taken: Arc<AtomicBool>,
 }
 
 impl<R> Reply<R> {
-    /// The blackboard begins to work on the question: if it dies now, that may be why.
+    /// Marks the request as started, so that a crash from now on is attributed to it, and returns the port.
     fn take(self) -> RpcReplyPort<R> {
         self.is_taken.store(true, Ordering::SeqCst);
         self.port
     }
 }
 
-/// The protocol.
 enum BlackboardMessage {
-    /// Posts a version.
     Post {
         version: Arc<ArtifactVersion>,
         reply: Reply<Result<Arc<ArtifactVersion>, PostError>>,
     },
-    /// The journal has a version.
+    /// Reports that a version is journaled.
     Record { version: Arc<ArtifactVersion> },
-    /// Asks for the versions of an artifact.
+    /// Requests the versions of an artifact.
     History {
         artifact_id: ArtifactId,
         reply: Reply<Vec<Arc<ArtifactVersion>>>,
@@ -191,7 +191,7 @@ impl Actor for Blackboard {
     ) -> Result<(), ActorProcessingErr> {
         for (message, _permit) in mail.open() {
             match message {
-                // A writer that is gone by now will post again under the same key, a reader will read again.
+                // The caller may be gone. Its replacement posts again under the same key, or reads again.
                 BlackboardMessage::Post { version, reply } => {
                     let port = reply.take();
                     drop(port.send(board.post(&version)));
@@ -200,7 +200,8 @@ impl Actor for Blackboard {
                     let port = reply.take();
                     drop(port.send(board.history(artifact_id).to_vec()));
                 }
-                // What does not follow what is known here shows that something is missing: the next board begins anew.
+                // A version that does not extend its chain means that this state is incomplete, so fail and restart
+                // from the journal.
                 BlackboardMessage::Record { version } => {
                     if board.record(&version)? {
                         metrics::artifact_version();

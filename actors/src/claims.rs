@@ -1,8 +1,8 @@
-//! Claims: the tool with which agents that may come upon the same work agree on who does it.
+//! The claim tool, which prevents agents from doing the same work twice.
 //!
-//! The lead decides, since it is the single writer of the job's journal, and an agent hears the answer once that is durable. So each
-//! name has one holder, whatever crashes. The choice rejected was to keep claims in the blackboard actor: it would have to ask the
-//! lead to record each one, and two actors would know who holds what.
+//! The lead decides each claim, because it is the only writer of the job's journal, and replies once the decision is
+//! durable. Each name therefore has one holder, even across crashes. Claims are not stored in the blackboard actor,
+//! because it would need the lead to journal each one, and two actors would track the holders.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolOutput, ToolSpec};
 use serde_json::json;
 
-/// Most bytes of a name.
+/// Maximum length of a claim's name.
 const NAME_BYTES_MAX: usize = 512;
 
-/// How the tool is described to a model.
+/// Returns the tool's specification for a model.
 pub fn spec() -> ToolSpec {
     let name = json!({
         "type": "string",
@@ -34,7 +34,7 @@ pub fn spec() -> ToolSpec {
     }
 }
 
-/// The name that a call claims, or what its agent is told of its arguments.
+/// Returns the name that `call` claims, or an error output for the agent if the arguments are invalid.
 pub(crate) fn name_of(call: &ToolCall) -> Result<String, ToolOutput> {
     let name = call.args.get("name").and_then(|name| name.as_str());
     let name = name.filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
@@ -45,7 +45,7 @@ pub(crate) fn name_of(call: &ToolCall) -> Result<String, ToolOutput> {
     })
 }
 
-/// What an agent is told of its claim. To lose one is no failure of the tool.
+/// Returns the tool output for a claim. Losing a claim is not a tool failure.
 pub(crate) fn output(is_won: bool) -> ToolOutput {
     ToolOutput {
         ok: true,

@@ -1,7 +1,7 @@
-//! The protocol by which an agent has its lead decide, record and settle a tool call.
+//! The protocol by which a lead decides, records and settles an agent's tool call.
 //!
-//! The agent decides nothing. It states its intent, does what it is ordered to, and reports the outcome, until an order ends the
-//! exchange. Every write goes this way, and so does every other call that a rule may apply to.
+//! The agent makes no decisions. It states its intent, follows the lead's order and reports the outcome, until an order
+//! ends the exchange. Every write uses this protocol, as does any other call that a rule may apply to.
 
 use std::sync::Arc;
 
@@ -17,46 +17,42 @@ pub use anthill_contracts::job::call::DRAFT_RESULT;
 /// A call that an agent wants to make in its current step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CallIntent {
-    /// The call's id.
     pub call_id: ToolCallId,
-    /// The tool and the arguments.
     pub call: Arc<ToolCall>,
     /// The agent's reason, for an approver; may be empty.
     pub reason: String,
-    /// Why the agent's role may not make the call, if that is so.
+    /// The reason why the agent's role may not make this call, if any.
     pub refusal: Option<String>,
-    /// The question with which the tool has just answered this call. A person has to see it.
+    /// The question that the tool has just returned for this call, which must be shown to a person.
     pub question: Option<String>,
     /// The declaration, if the agent's program runs the call itself.
     pub own_step: Option<DeclaredStep>,
-    /// For a delegation: those that directly follow it in the same response, which may start with it.
+    /// For a delegation, the delegations that directly follow it in the same response and may start together with it.
     pub following: Vec<(ToolCallId, ToolCall)>,
-    /// The body that the lead has ordered it to load.
+    /// The blob that the lead ordered the agent to load.
     pub loaded: Option<Blob>,
 }
 
-/// What a program has declared about a call that it runs itself.
+/// A program's declaration of a call that it runs itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeclaredStep {
-    /// Its effect.
     pub effect: StepEffect,
-    /// Whether it may run again with the same key.
+    /// Whether the call may run again with the same key.
     pub is_idempotent: bool,
-    /// Whether the program has started it on an earlier order, and will report that outcome.
+    /// Whether the program has already started the call on an earlier order, and will report that outcome.
     pub is_started: bool,
 }
 
-/// The lead's order on a call.
+/// The lead's instruction for a tool call.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CallOrder {
-    /// Run the call, which only reads. The exchange ends.
+    /// Run the read-only call. The exchange ends.
     Read {
         /// Arguments that replace the agent's.
         edit: Option<Arc<Value>>,
     },
     /// Send or probe the write once, and report the outcome.
     Write {
-        /// The operation.
         step: WriteStep,
         /// The idempotency key.
         key: ToolCallId,
@@ -65,34 +61,34 @@ pub enum CallOrder {
     },
     /// State the intent again after this many milliseconds.
     Wait(u64),
-    /// State the intent again, with this body.
+    /// Load this blob and state the intent again with it.
     Load(Digest),
     /// Record this as the step's outcome. The exchange ends.
     Return {
-        /// The outcome.
         output: Box<ToolOutput>,
-        /// The blob that holds its text, if the outcome comes from the ledger.
+        /// The blob that holds the output's text, if the outcome comes from the effect ledger.
         stored: Option<Digest>,
     },
     /// Record the outcome of an earlier call, with a list of the writes that came after it. The exchange ends.
     Replay {
-        /// The outcome, with a note that the list is added to.
+        /// The outcome, with a note to which the list is appended.
         output: Box<ToolOutput>,
-        /// The blob that holds its text.
+        /// The blob that holds the output's text.
         stored: Option<Digest>,
         /// The tools and arguments of the later writes.
         later: Vec<(String, Digest)>,
     },
-    /// Record this blob, the outcome of a step of the forked job or of a relay task, as the step's outcome. The exchange ends.
+    /// Record this blob as the step's outcome. It is the outcome of a step of the forked job or of a relay task. The
+    /// exchange ends.
     Recorded(Digest),
     /// Record a page of these steps as the outcome of `expand`. The exchange ends.
     Page(Vec<StepRecord>),
-    /// Stop; the lead has already decided what becomes of the task.
+    /// Stop. The lead has already decided how to handle the task.
     Stop,
 }
 
 impl CallOrder {
-    /// Returns the order to record an outcome as it is.
+    /// Creates an order to record `output` unchanged.
     pub fn of(output: ToolOutput) -> Self {
         Self::Return {
             output: Box::new(output),

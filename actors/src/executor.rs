@@ -1,9 +1,16 @@
-//! Executor: runs tool calls for workers, with a concurrency limit and a timeout for each.
-//! Parent: `Node`, permanent. Talks to: a `Toolbox`.
-//! Survives a restart: nothing; a call that was under way ends as unknown, which its worker records.
-//! Invariants: at most as many calls at once as [`TurnLimits`](crate::gate::turns::TurnLimits) says; where others wait,
-//! tenants take turns; every accepted call is answered; a tool that panics or hangs fails its own call and no other; a call
-//! that a guard blocks never reaches the toolbox, and one whose result is [kept] does not either.
+//! The executor actor, which runs workers' tool calls with a concurrency limit and a per-call timeout.
+//!
+//! - Parent: `Node`, permanent.
+//! - Talks to: a `Toolbox`.
+//! - Survives a restart: nothing. A call in flight ends with an unknown outcome, which its worker records.
+//!
+//! Invariants:
+//!
+//! - Concurrent calls never exceed [`TurnLimits`](crate::gate::turns::TurnLimits), and waiting tenants are served
+//!   fairly.
+//! - Every accepted call gets a reply.
+//! - A tool that panics or hangs fails only that call.
+//! - A call never reaches the toolbox if a guard blocks it or if its result is in the [`kept`].
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,28 +34,27 @@ use crate::metrics;
 
 mod kept;
 
-/// How much longer than its own limit the executor waits for a tool of a bundle. The toolbox ends it at that limit, and
-/// its message says more than a timeout here.
+/// Extra time that the executor allows beyond a bundle tool's timeout. The toolbox enforces that timeout itself, with a
+/// more informative message.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How often the executor looks whether an agent still waits for the tool of a bundle.
+/// Interval at which the executor checks whether an agent is still waiting for a bundle tool.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What an executor needs.
+/// The executor's startup arguments.
 #[derive(Clone)]
 pub struct ExecutorArguments {
-    /// The tools.
     pub toolbox: Arc<dyn Toolbox>,
-    /// Whose turn it is, where more calls are to run than may at once.
+    /// The scheduler that limits concurrent calls.
     pub turns: Arc<Turns>,
-    /// Longest run of one call of the node's tools; the file of a bundle's tool has a limit of its own.
+    /// Timeout for a call of one of the node's tools. A bundle tool sets its timeout in its definition.
     pub call_time_max: Duration,
-    /// Who is asked before a call runs; `None` where nothing is guarded.
+    /// The guards to consult before each call, if any.
     pub guards: Option<Arc<dyn Guards>>,
 }
 
 impl ExecutorArguments {
-    /// The tools with bounds that suit file tools on one machine.
+    /// Creates arguments with limits that suit local file tools.
     pub fn new(toolbox: Arc<dyn Toolbox>, turns: Arc<Turns>) -> Self {
         Self {
             toolbox,
@@ -59,25 +65,25 @@ impl ExecutorArguments {
     }
 }
 
-/// Runs tools for others. The handle outlives the executor: after a restart it finds the new one.
+/// A handle for running tool calls. It remains valid when the executor restarts.
 #[derive(Clone)]
 pub struct ExecutorHandle {
     current: RestartableMailbox<ExecutorMessage>,
-    /// For writes, which run in their agents' own tasks.
+    /// Used for writes, which run in the calling agent's task.
     arguments: Arc<OnceLock<ExecutorArguments>>,
 }
 
 impl ExecutorHandle {
-    /// Returns the number of messages in its mailbox.
+    /// Returns the number of messages in the executor's mailbox.
     pub fn backlog(&self) -> usize {
         self.current.backlog()
     }
 
-    /// Most calls that wait in the executor or run. Further callers wait before it, first come, first served, so there is
-    /// room for more agents than nodes usually have.
+    /// Maximum number of queued or running calls, which exceeds the typical number of agents on a node. Further callers
+    /// wait for capacity in FIFO order.
     pub const CALLS_WAITING_MAX: usize = 16_384;
 
-    /// A handle without an executor yet; calls through it fail until there is one.
+    /// Creates a handle without an executor. Calls fail until one is spawned.
     pub fn unbound() -> Self {
         Self {
             current: RestartableMailbox::default(),
@@ -85,7 +91,7 @@ impl ExecutorHandle {
         }
     }
 
-    /// Starts an executor behind this handle, linked to its supervisor.
+    /// Spawns an executor, links it to `supervisor`, and binds this handle to it.
     pub async fn spawn_linked(
         &self,
         arguments: ExecutorArguments,
@@ -104,7 +110,7 @@ impl ExecutorHandle {
 
     async fn ask(&self, context: ToolContext, call: ToolCall) -> Result<ToolOutput, MailError> {
         let mailbox = self.current.get()?;
-        // A call that waits is no failure of its tool. Each before it has a bound, so its turn comes.
+        // Waiting is not a tool failure. Every earlier call has a timeout, so this one eventually runs.
         let asked = mailbox.call_in_turn(|reply| ExecutorMessage::Run {
             context,
             call,
@@ -114,14 +120,14 @@ impl ExecutorHandle {
         asked.await
     }
 
-    /// Runs one call. Trouble of any kind is an output with `ok: false`.
+    /// Runs a call. Any failure is returned as an output with `ok: false`.
     pub async fn run(&self, context: ToolContext, call: ToolCall) -> ToolOutput {
         let tool = call.tool.clone();
         let asked = self.ask(context, call).await;
         asked.unwrap_or_else(|_| ToolOutput::unknown(format!("the tool `{tool}` crashed")))
     }
 
-    /// Waits for a place among the running tools of bundles.
+    /// Waits for a slot in the pool for bundle tools. Returns `None` if the executor has not started.
     pub async fn write_turn(&self, context: &ToolContext) -> Option<Turn> {
         let places = &self.arguments.get()?.turns.own_tools;
         Some(
@@ -152,13 +158,12 @@ impl ExecutorHandle {
     }
 }
 
-/// The protocol.
 enum ExecutorMessage {
-    /// Runs a call and answers its output.
+    /// Runs a call and replies with its output.
     Run {
         context: ToolContext,
         call: ToolCall,
-        /// Where the caller stands: spans do not cross mailboxes by themselves.
+        /// The caller's span, which does not propagate through a mailbox automatically.
         span: Span,
         reply: RpcReplyPort<ToolOutput>,
     },
@@ -205,7 +210,7 @@ impl Actor for Executor {
                 span,
                 reply,
             } = message;
-            // On the heap, as it is moved several times.
+            // Boxed, because the future is moved several times.
             let running = Box::pin(state.run(context, call, (reply, permit)));
             while state.running.try_join_next().is_some() {}
             state.running.spawn(running.instrument(span));
@@ -215,7 +220,7 @@ impl Actor for Executor {
 }
 
 impl ExecutorState {
-    /// Runs the call when its turn has come, and answers.
+    /// Returns a future that waits for a slot, runs the call and sends the reply.
     fn run(
         &self,
         context: ToolContext,
@@ -229,7 +234,7 @@ impl ExecutorState {
             .as_ref()
             .filter(|_| TOOLS.contains(&call.tool.as_str()));
         let seconds = seconds.or_else(|| Some(copy?.time_max()));
-        // A name that a model makes up takes no place there: its agent refuses the call.
+        // A hallucinated tool name cannot use up a label, because the agent rejects such a call first.
         let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);
         let turns = &self.arguments.turns;
         let clock = Arc::clone(turns.clock());
@@ -239,7 +244,7 @@ impl ExecutorState {
         };
         let toolbox = Arc::clone(&self.arguments.toolbox);
         let places = Arc::clone(places);
-        // In a workspace, a call that has failed may succeed after any edit.
+        // In a workspace, a failed call may succeed after any edit.
         let is_guarded = own.is_some() || context.workspace.is_none();
         let guards = self.arguments.guards.clone().filter(|_| is_guarded);
         let kept = self.kept.clone();
@@ -252,37 +257,37 @@ impl ExecutorState {
             }
             let key = kept::key(&context, &mut call);
             let running = async move {
-                // A call that waits for the result of an equal one takes no turn.
+                // A call that waits for the result of an identical call does not occupy a slot.
                 let tenant = context.setting.tenant.clone();
                 let job_id = context.job_id;
                 let running = watched(watch, run_in_time(&*toolbox, time_max, context, call));
                 let running = in_turn(&places, tenant, job_id, counted(&*clock, label, running));
                 match key {
-                    // On the heap: beside its state every other call's would be small.
+                    // Boxed, because this large future would otherwise inflate that of every uncached call.
                     Some(key) => Box::pin(kept.or_run(key, running)).await,
                     None => running.await,
                 }
             };
             tokio::select! {
                 output = run_as_ruled(ruling, running) => {
-                    // The worker may be gone by now; then the output is not needed.
+                    // The worker may have stopped, in which case the output is not needed.
                     let _ = reply.send(output);
                 }
-                // A tool of a bundle may run for long, so its call is dropped once its agent is gone.
+                // A bundle tool may run for a long time, so cancel its call if the agent has stopped.
                 () = abandoned(&reply), if seconds.is_some() => {}
             }
         }
     }
 }
 
-/// Ends when no agent waits for an answer any more.
+/// Completes once the caller has stopped waiting for the reply.
 async fn abandoned<T>(reply: &RpcReplyPort<T>) {
     while !reply.is_closed() {
         tokio::time::sleep(LOOK).await;
     }
 }
 
-/// Begins something for a job of a tenant when its turn has come.
+/// Acquires a slot for the tenant's job and holds it while `running` runs.
 async fn in_turn<T>(
     places: &Arc<Places>,
     tenant: TenantId,
@@ -293,7 +298,7 @@ async fn in_turn<T>(
     running.await
 }
 
-/// Runs a call for as long as it may take.
+/// Runs a call. A timeout yields an unknown outcome.
 async fn run_in_time(
     toolbox: &dyn Toolbox,
     time_max: Duration,
@@ -305,7 +310,7 @@ async fn run_in_time(
     outcome.unwrap_or_else(|_| ToolOutput::unknown(format!("tool_timeout: `{tool}` ran for {time_max:?}")))
 }
 
-/// Counts a call of a tool with the time that it takes.
+/// Runs a call and records its outcome and duration in the metrics.
 async fn counted(clock: &dyn Clock, tool: Arc<str>, running: impl Future<Output = ToolOutput>) -> ToolOutput {
     let began = clock.mono();
     let output = running.await;
@@ -318,7 +323,7 @@ async fn counted(clock: &dyn Clock, tool: Arc<str>, running: impl Future<Output 
     output
 }
 
-/// Has the desk hear how a call ends. One that is dropped has not ended.
+/// Runs a call and passes its output to the guards' observer. A cancelled call is not reported.
 async fn watched(watch: Option<CallObserver>, running: impl Future<Output = ToolOutput>) -> ToolOutput {
     let output = running.await;
     if let Some(watch) = watch {
@@ -327,7 +332,7 @@ async fn watched(watch: Option<CallObserver>, running: impl Future<Output = Tool
     output
 }
 
-/// Runs a call as far as the guards let it.
+/// Runs or blocks a call according to the guards' ruling.
 async fn run_as_ruled(ruling: Ruling, running: impl Future<Output = ToolOutput>) -> ToolOutput {
     match ruling {
         Ruling::Run => running.await,

@@ -1,15 +1,15 @@
-//! Gate: what every agent passes before it begins, and before each call of a model or a tool.
+//! The gate: admission control for agents and for each of their model and tool calls.
 //!
-//! Five questions are asked there, each by a part of its own: whether an operator [holds](holds) the work back, whose
-//! [turn](turns) it is, whether its tenant may use the [model](models) and can [pay](accounts) for it, and whether that leaves
-//! others room on the [disk](disk). An agent that may not go on ends with the reason `held`, which pauses its job, and a daemon goes on with the
-//! job when that has changed. So nothing waits in memory for a person or for the next day, and a restart forgets nothing.
-//! An agent waits here only for its turn, and while its node does not trust its [lease].
+//! The gate checks operator [holds](holds), [concurrency slots](turns), the tenant's [allowed models](models), its
+//! [budget](accounts) and its [disk quota](disk). A blocked agent exits with the reason `held`, which pauses its job,
+//! and a daemon resumes the job once the blocker is gone. Nothing waits in memory for a person or for the next budget
+//! period, so a restart loses nothing. An agent waits here only for capacity, or while its node's [lease] may have
+//! expired.
 //!
-//! The way rejected was to ask the job's lead. It knows one job, and shares are a matter between jobs. A lead itself asks
-//! here with how much [less](levels) than usual its tasks begin.
+//! These checks are not made by the lead, because a lead sees only one job and fairness spans jobs. Leads query the
+//! gate for the [degradation level](levels) at which their tasks start.
 //!
-//! What waits here is told to those who ask why a job does not move: see [`Gate::outlook`].
+//! [`Gate::outlook`] reports what a job is waiting for, to explain why it makes no progress.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -51,103 +51,99 @@ pub mod turns;
 pub mod under_way;
 pub mod workers;
 
-/// For which part of the work something begins.
+/// The tenant, job and role on whose behalf an agent or call runs.
 #[derive(Debug, Clone)]
 pub struct Origin {
-    /// The tenant.
     pub tenant: TenantId,
-    /// The job.
     pub job_id: JobId,
-    /// The name of its bundle, where it keeps one.
+    /// The name of the job's bundle, if it has one.
     pub bundle: Option<String>,
-    /// The role whose work is done or reviewed; `None` for a planner.
+    /// The role whose work is produced or reviewed, or `None` for a planner.
     pub role: Option<String>,
-    /// How urgent the job is: 1 comes first, 5 last.
+    /// The job's priority, from 1 (highest) to 5 (lowest).
     pub priority: u8,
-    /// Where budget was set aside for its next step before it began: whether agents of its job wait for budget. They may wait
-    /// for what that step leaves, so while they do it must not wait for their places.
+    /// Whether other agents of the job are waiting for budget. Set only if this agent's next step was reserved before
+    /// it started. The others may need what that step leaves unspent, so this agent must not wait for their slots
+    /// meanwhile.
     pub awaited: Option<watch::Receiver<bool>>,
 }
 
-/// What is called.
+/// The target of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Callee<'a> {
     /// A model of this provider.
     Provider(&'a str),
-    /// A tool.
     Tool(&'a str),
     /// A tool that writes.
     Write(&'a str),
 }
 
-/// The turn of an agent. It is over when this value is dropped.
+/// Permission for an agent to run. Dropping it releases the agent's slot.
 pub struct AgentTurn {
     _turn: Option<Turn>,
     _agent: Noted,
 }
 
-/// The gate of a node. Clones are the same gate.
+/// A node's admission control. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Gate(Option<Arc<GateParts>>);
 
-/// What a gate stands on.
+/// The components of a [`Gate`].
 pub struct GateParts {
-    /// What is held back.
+    /// The active operator holds.
     pub holds: Arc<Holds>,
-    /// Whose turn it is.
+    /// The scheduler for agent and call slots.
     pub turns: Arc<Turns>,
-    /// Which models they may ask.
+    /// The models that each tenant may use.
     pub models: Arc<AllowedModels>,
-    /// What tenants may spend.
+    /// The tenants' budgets and spending.
     pub accounts: Arc<Accounts>,
-    /// What their jobs may take on the disk.
+    /// The tenants' disk quotas and usage.
     pub disk: Arc<Disk>,
-    /// With how much less than usual work goes on.
+    /// The current degradation level of each tenant.
     pub levels: Arc<Levels>,
-    /// What is under way for each job.
+    /// The agents and model requests in flight for each job.
     pub under_way: Arc<UnderWay>,
-    /// The tasks that wait for a worker.
+    /// The tasks that are waiting for an SDK worker.
     pub workers: Arc<WorkerQueues>,
-    /// Whether the node may rely on its lease.
+    /// The validity of the node's lease.
     pub trust: Trust,
 }
 
-/// A request that was broken off because of something that keeps its job from going on.
+/// A model request that the gate aborted, for example because of a hold.
 #[derive(Debug)]
 pub struct BrokenOff {
-    /// What that is.
     pub obstacle: Box<Obstacle>,
     /// The reply to record, if the provider may bill the request.
     pub lost: Option<Box<ModelReply>>,
 }
 
-/// What a job meets at the gate at a moment.
+/// A snapshot of the holds, budgets and queues that delay a job at the gate.
 #[derive(Debug)]
 pub struct Outlook {
-    /// What holds it back.
+    /// The hold that blocks the job, if any.
     pub hold: Option<Hold>,
-    /// Whether the budget over which it has paused is still in its way.
+    /// Whether the budget that paused the job still blocks it.
     pub is_short: bool,
-    /// What waits for its turn.
+    /// The slot queues in which the job is waiting.
     pub waits: Vec<TurnWait>,
-    /// What models are asked for it.
+    /// The job's model requests in flight.
     pub requests: Vec<Request>,
-    /// Its tasks that wait for a worker.
+    /// The job's tasks that are waiting for an SDK worker.
     pub workers: Vec<WorkerWait>,
 }
 
 impl Gate {
-    /// A gate at which everybody passes at once: for a command that carries out one job.
+    /// Creates a gate that admits everything immediately, for a command that runs a single job.
     pub const fn open() -> Self {
         Self(None)
     }
 
-    /// A gate that asks these parts.
     pub fn new(parts: GateParts) -> Self {
         Self(Some(Arc::new(parts)))
     }
 
-    /// Whose turn it is on the node. Behind an open gate, only what the executor runs waits for turns.
+    /// Returns the node's slot scheduler. An open gate returns a new one, which limits only the executor's calls.
     pub fn turns(&self, clock: Arc<dyn Clock>) -> Arc<Turns> {
         match &self.0 {
             Some(parts) => Arc::clone(&parts.turns),
@@ -155,7 +151,7 @@ impl Gate {
         }
     }
 
-    /// Refuses another job of a tenant whose jobs have filled what they may take on the disk.
+    /// Rejects a new job if the tenant has reached its disk quota.
     pub async fn admit(&self, tenant: &TenantId) -> Result<(), UserError> {
         match &self.0 {
             Some(parts) => parts.disk.admit(tenant).await,
@@ -163,7 +159,8 @@ impl Gate {
         }
     }
 
-    /// Waits until a worker leases a task; `None` if none can come. `reserved` is the task, if its handler may be alive.
+    /// Waits until an SDK worker leases the task, or returns `None` if no worker can connect. `reserved` identifies the
+    /// task if its handler may still be running.
     pub async fn worker(
         &self,
         origin: &Origin,
@@ -171,7 +168,7 @@ impl Gate {
         worker: &WorkerRun,
         reserved: Option<TaskId>,
     ) -> Result<Option<Listener>, Box<Obstacle>> {
-        // The client of an endpoint call does not come back after a restart.
+        // The client of an endpoint call does not reconnect after a restart.
         let Some(parts) = self
             .0
             .as_ref()
@@ -191,14 +188,14 @@ impl Gate {
         parts.holds.unless_held(origin, None, waiting).await
     }
 
-    /// Whether an operator holds work of this origin back.
+    /// Whether a hold applies to `origin`.
     pub fn is_held(&self, origin: &Origin) -> bool {
         self.0
             .as_ref()
             .is_some_and(|parts| parts.holds.check(origin, None).is_err())
     }
 
-    /// Refuses a call that a program runs itself, if an operator holds its tool back.
+    /// Checks that no hold blocks a tool call that a program runs itself.
     pub fn may_call(&self, origin: &Origin, tool: &str) -> Result<(), Box<Obstacle>> {
         let parts = self.0.as_ref();
         parts.map_or(Ok(()), |parts| {
@@ -206,13 +203,13 @@ impl Gate {
         })
     }
 
-    /// Waits until an agent may begin. Its turn is over when the answer is dropped.
+    /// Waits until an agent may start. Dropping the result releases its slot.
     pub async fn begin(&self, origin: &Origin, needs_slot: bool) -> Result<Option<AgentTurn>, Box<Obstacle>> {
         let Some(parts) = &self.0 else { return Ok(None) };
         parts.disk.go_on(&origin.tenant).await?;
         let agent = parts.under_way.begin(origin.job_id, Activity::Agent);
         let _waits = parts.under_way.begin(origin.job_id, Activity::Wait);
-        // A plain call waits only for its provider, so that calls cannot keep the agents of jobs waiting.
+        // A model endpoint call waits only for its provider, so that such calls cannot starve the agents of jobs.
         let needs_slot = needs_slot && !origin.job_id.is_call();
         let turn = OptionFuture::from(needs_slot.then(|| parts.turns.agent(origin)));
         let waiting = parts.trust.after(turn);
@@ -223,7 +220,8 @@ impl Gate {
         }))
     }
 
-    /// Has a model asked, which costs at most `worst`. Its provider is handed the turns for which each try has to wait.
+    /// Runs a model request that costs at most `worst`. `asking` receives the handle through which the provider
+    /// acquires slots before each try.
     pub async fn ask<F>(
         &self,
         origin: &Arc<Origin>,
@@ -241,12 +239,14 @@ impl Gate {
         let in_turn = async {
             parts.models.check(&origin.tenant, model)?;
             parts.disk.go_on(&origin.tenant).await?;
-            // Before its turn: a call that waits for money must not keep a place at the provider from another tenant's.
+            // Reserve budget first, so that a call waiting for budget does not occupy a provider slot that another
+            // tenant could use.
             let drawing = parts.accounts.draw(&origin.tenant, model, worst);
             let draw = parts.holds.unless_held(origin, Some(callee), drawing).await??;
             waits.are_for_provider(draw.reserved());
             let mut request = pin!(asking(Arc::<Waits>::clone(&waits)));
-            // Behind the request, so that it is dropped first: then it still sees whether the provider has that.
+            // Declared after the request so that it is dropped first, while it can still see whether the request is at
+            // the provider.
             let call = Call::new(draw, &waits);
             let reply = tokio::select! {
                 biased;
@@ -280,7 +280,7 @@ impl Gate {
             .is_none_or(|parts| parts.models.allow(tenant, model))
     }
 
-    /// Has a tool called, when it has room for the tenant.
+    /// Runs a tool call once the tenant gets a slot for the tool.
     pub async fn call(
         &self,
         origin: &Origin,
@@ -297,7 +297,7 @@ impl Gate {
             let _turn = parts.holds.unless_held(origin, Some(callee), waiting).await?;
             drop(waits);
             let output = calling.await;
-            // What a tool refuses or does not find says nothing of the node.
+            // An ordinary tool error, such as a rejection or a missing file, does not reflect the node's health.
             let has_failed = output.is_unknown || output.hindrance.is_some();
             parts.levels.count(&origin.tenant, has_failed);
             Ok(output)
@@ -305,7 +305,8 @@ impl Gate {
         parts.holds.unless_cut_off(origin, Some(callee), in_turn).await?
     }
 
-    /// Runs one attempt at a write, once the tool has room for the tenant and `place` has one among all tools.
+    /// Runs one attempt at a write, after acquiring a slot for the tool and then `place`, a slot in the pool that the
+    /// tools share.
     pub async fn write<P: Send, T>(
         &self,
         origin: &Origin,
@@ -329,14 +330,14 @@ impl Gate {
         parts.holds.unless_cut_off(origin, callee, in_turn).await?
     }
 
-    /// Waits until the node trusts its lease. An attempt at a write calls this between its record and its sending.
+    /// Waits until the node's lease is valid. A write attempt calls this after it is journaled and before it is sent.
     pub async fn trusted(&self) {
         if let Some(parts) = &self.0 {
             parts.trust.wait().await;
         }
     }
 
-    /// Has something done that an agent began before, such as to listen to its program, unless an operator cuts it off.
+    /// Runs work that an agent has already started, such as listening to its program, unless an operator kills it.
     pub async fn go_on<T>(
         &self,
         origin: &Origin,
@@ -348,13 +349,13 @@ impl Gate {
         }
     }
 
-    /// With how much less than usual tasks of a tenant begin now.
+    /// Returns the degradation level at which the tenant's tasks currently start.
     pub fn level(&self, tenant: &TenantId) -> Level {
         let parts = self.0.as_ref();
         parts.map_or(Level::Usual, |parts| parts.levels.of(tenant))
     }
 
-    /// What a job meets here now; nothing where all work passes.
+    /// Returns the job's current status at the gate, or `None` if the gate is open.
     pub fn outlook(&self, job: &JobRow) -> Option<Outlook> {
         let parts = self.0.as_ref()?;
         Some(Outlook {
@@ -366,13 +367,13 @@ impl Gate {
         })
     }
 
-    /// Whether a job has agents, and all of them wait: for their turn, for money, or for the rate of a model.
+    /// Whether the job has agents and all of them are waiting for a slot, for budget or for a model's rate limit.
     pub fn only_waits(&self, job_id: JobId) -> bool {
         let parts = self.0.as_ref();
         parts.is_some_and(|parts| parts.under_way.only_waits(job_id))
     }
 
-    /// Whether a job has paused over held work, a used-up budget or a full quota, and would only do so again.
+    /// Whether a job that was paused by a hold, a budget or a disk quota would pause again if resumed.
     pub fn stops_again(&self, job: &JobRow) -> bool {
         self.0.as_ref().is_some_and(|parts| {
             parts.holds.stop_again(job) || parts.accounts.stop_again(job) || parts.disk.stop_again(job)

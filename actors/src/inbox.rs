@@ -1,9 +1,9 @@
-//! The queue through which the concurrent requests of one task reach its agent. It handles one at a time, but detaches a model
-//! call and takes the next one meanwhile.
+//! The queue that delivers a task's concurrent requests to its agent. The agent handles one at a time, but can detach a
+//! model call and handle further requests while that runs.
 //!
-//! They come from a worker, or from a sandboxed program and its calls of the model endpoint. To the agent the queue is a
-//! [`Process`](anthill_contracts::ports::program::Process). A worker's inbox is also its lease: it closes when the worker has been
-//! silent for too long, and whatever arrives later is refused.
+//! Requests come from an SDK worker, or from a sandboxed program and its calls of the model endpoint. The agent sees
+//! the queue as a [`Process`](anthill_contracts::ports::program::Process). A worker's inbox is also its lease: it
+//! closes if the worker is silent for too long, and then rejects all further requests.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -27,38 +27,38 @@ mod listener;
 pub use listener::Listener;
 pub(crate) use listener::{NOT_UTF8, filtered};
 
-/// Maximum number of requests that wait. The `done` that the others wait for, and one `fail`, are always accepted.
+/// Maximum number of queued requests. The `done` that the others are waiting for, and one `fail`, are always accepted.
 const QUEUED_MAX: usize = 64;
 
-/// The size of the waiting requests beyond which no more are accepted.
+/// Total size of the queued requests above which new ones are rejected.
 const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How long a postponed request waits for others.
+/// Time for which a postponed request waits for other requests.
 const POSTPONEMENT: Duration = Duration::from_secs(1);
 
-/// The answer to a request, once there is one: a line or nothing, or the reason why the task has stopped.
+/// Receives the response to a request: an optional line, or the reason why the task has stopped.
 pub type Slot = Arc<SetOnce<Result<Option<Arc<Line>>, UserError>>>;
 
-/// How a worker was lost.
+/// The stage at which a worker was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// Before it had received its task.
+    /// Before the worker received its task.
     Unstarted,
-    /// Afterwards.
+    /// After the worker received its task.
     AtWork,
 }
 
-/// The requests of one run of a task.
+/// The request queue of one run of a task.
 pub struct Inbox {
     state: Mutex<State>,
     arrived: Notify,
-    /// Tells the agent of a model call that waits while others are detached.
+    /// Notifies the agent that a model call is queued while others are detached.
     on_ask: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// The description of the task.
+    /// Receives the task's description.
     begin: Slot,
-    /// The longest silence of its worker; `None` for a program.
+    /// Maximum time for which the worker may be silent. `None` for a program.
     lease_time: Option<Duration>,
-    /// Whether an agent of this process serves it.
+    /// Whether an in-process agent serves this inbox.
     pub(crate) is_local: bool,
     clock: Arc<dyn Clock>,
 }
@@ -68,40 +68,41 @@ struct State {
     queue: VecDeque<Request>,
     /// The request that the agent is handling.
     current: Option<Request>,
-    /// The slots of the model calls that are open.
+    /// The response slots of the detached model calls.
     detached: Vec<Slot>,
-    /// The ids of the steps that run alone, each within the one before it.
+    /// The IDs of the open exclusive steps, each nested in the previous one.
     exclusive: Vec<String>,
-    /// The ids of the open reads within those steps.
+    /// The IDs of the open reads inside those steps.
     inner_reads: Vec<String>,
-    /// The number of requests that were answered.
+    /// The number of requests answered so far.
     answered: u64,
-    /// The time of the worker's last sign of life.
+    /// The time of the worker's last message or heartbeat.
     seen_at: Duration,
     has_started: bool,
     loss: Option<Loss>,
     end: Option<UserError>,
-    /// Whether its task is expected to continue under another lease.
+    /// Whether the task is expected to continue under another lease.
     is_suspended: bool,
 }
 
 struct Request {
     line: Vec<u8>,
-    /// The conversation of a call of the model endpoint, which is too long to encode into its line and parse again.
+    /// The conversation of a model endpoint call. It is separate from `line` because it is too long to encode and parse
+    /// again.
     items: Vec<String>,
     kind: Kind,
-    /// The text that names the steps within which it is made.
+    /// The path of the steps that enclose the request.
     path: String,
     deltas: Option<DeltaSink>,
     slot: Slot,
-    /// The number of answered requests when it was last postponed, and the time until which it waits for another.
+    /// If postponed, the number of answered requests at that time, and the deadline for another one to be answered.
     postponed: Option<(u64, Duration)>,
 }
 
-/// A model call that its agent answers later.
+/// A model call that the agent answers later.
 pub(crate) struct Detached {
     slot: Slot,
-    /// The sink for the stream of its response.
+    /// The sink for the streamed response.
     pub(crate) deltas: Option<DeltaSink>,
 }
 
@@ -115,7 +116,7 @@ enum Kind {
 }
 
 impl State {
-    /// Whether a request may be handled while the innermost exclusive step, if any, is open.
+    /// Whether the innermost open exclusive step, if any, allows this request to be handled.
     fn admits(&self, kind: &Kind, path: &str) -> bool {
         match (kind, self.exclusive.last()) {
             (Kind::Done(id), Some(open)) => id == open || self.inner_reads.contains(id),
@@ -124,7 +125,7 @@ impl State {
         }
     }
 
-    /// Returns the place of the first model call, unless another kind of request has waited longer.
+    /// Returns the index of the first ready request if it is a model call. Progress messages are skipped.
     fn next_ask(&self) -> Option<usize> {
         let is_ready = |request: &Request| {
             request.kind != Kind::Progress
@@ -135,7 +136,7 @@ impl State {
         (self.queue[place].kind == Kind::Ask).then_some(place)
     }
 
-    /// Returns the time from which a request is ready.
+    /// Returns the time at which a request becomes ready.
     fn ready_at(&self, request: &Request) -> Duration {
         let postponed = request
             .postponed
@@ -144,7 +145,7 @@ impl State {
     }
 }
 
-/// The error for a message that comes too late.
+/// Returns the error for a message that arrives after the lease has ended.
 pub fn lease_ended(why: &str) -> UserError {
     UserError::new(&codes::LEASE_ENDED, format!("the lease has ended: {why}"))
 }
@@ -176,17 +177,17 @@ impl Inbox {
         }
     }
 
-    /// Returns the slot for the description of the task.
+    /// Returns the slot that receives the task's description.
     pub fn begin(&self) -> Slot {
         Arc::clone(&self.begin)
     }
 
-    /// Notes that the worker has received its task.
+    /// Records that the worker has received its task.
     pub fn start(&self) {
         self.lock().has_started = true;
     }
 
-    /// Ends the lease at once if the worker has not received its task.
+    /// Ends the lease immediately if the worker has not received its task.
     pub fn withdraw(&self) {
         let mut state = self.lock();
         if !state.has_started && state.end.is_none() {
@@ -202,12 +203,12 @@ impl Inbox {
         state.end.clone().map_or(Ok(()), Err)
     }
 
-    /// Whether it accepts no more requests.
+    /// Whether the inbox has stopped accepting requests.
     pub fn is_closed(&self) -> bool {
         self.lock_unexpired().end.is_some()
     }
 
-    /// Whether it has closed for a reason that its task is expected to outlast.
+    /// Whether the inbox has closed but its task is expected to continue under another lease.
     pub fn is_suspended(&self) -> bool {
         let state = self.lock_unexpired();
         state.is_suspended || state.loss.is_some()
@@ -287,9 +288,9 @@ impl Inbox {
         Box::pin(async move { reply_in(slot?.wait().await.clone()?.as_deref()) })
     }
 
-    /// Sets the function that tells the agent of a model call that it can take with [`Self::next_ask`].
+    /// Sets the callback that notifies the agent when [`Self::next_ask`] has a model call for it.
     pub(crate) fn on_ask(&self, tell: Box<dyn Fn() + Send + Sync>) {
-        // An inbox has one agent.
+        // The callback is set only once, because an inbox has one agent.
         let _ = self.on_ask.set(tell);
     }
 
@@ -322,14 +323,15 @@ impl Inbox {
         self.lock().current.is_some()
     }
 
-    /// Returns the conversation of the current request if that has come through the model endpoint, which has checked its form.
+    /// Returns the current request's conversation if it came through the model endpoint, which has already validated
+    /// its format.
     pub(crate) fn items_of_endpoint(&self) -> Option<Vec<String>> {
         let state = self.lock();
         let request = state.current.as_ref().filter(|request| request.deltas.is_some());
         request.map(|request| request.items.clone())
     }
 
-    /// Takes the current request out of the way of the next ones.
+    /// Detaches the current request, so that later ones can be handled before it is answered.
     pub(crate) fn detach(&self) -> Option<Detached> {
         let mut state = self.lock();
         let Request { slot, deltas, .. } = state.current.take()?;
@@ -338,12 +340,12 @@ impl Inbox {
         Some(Detached { slot, deltas })
     }
 
-    /// Answers a detached request.
+    /// Responds to a detached request.
     pub(crate) fn answer_detached(&self, request: &Detached, line: Line) {
         let mut state = self.lock();
         state.detached.retain(|slot| !Arc::ptr_eq(slot, &request.slot));
         state.answered += 1;
-        // It is set already if the inbox has been closed.
+        // The slot is already set if the inbox has closed.
         let _ = request.slot.set(Ok(Some(Arc::new(line))));
     }
 
@@ -355,12 +357,13 @@ impl Inbox {
         Some(state.current.insert(request).line.clone())
     }
 
-    /// Returns how its worker was lost, if it was.
+    /// Returns the stage at which the worker was lost, if it was.
     pub(crate) fn loss(&self) -> Option<Loss> {
         self.lock().loss
     }
 
-    /// Puts the current request back, unless nothing else was answered since it was last put back.
+    /// Requeues the current request. Returns `false` instead if nothing else has been answered since it was last
+    /// postponed.
     pub(crate) fn postpone(&self) -> bool {
         let mut state = self.lock();
         let answered = state.answered;
@@ -373,7 +376,7 @@ impl Inbox {
         true
     }
 
-    /// Closes it with the reason that follows from its agent's last report.
+    /// Closes the inbox with a reason derived from the agent's final report.
     pub(crate) fn close_after(&self, news: &AgentEvent) {
         let mut state = self.lock();
         state.is_suspended |= state.end.is_none()
@@ -413,7 +416,7 @@ impl Inbox {
         self.close_locked(&mut self.lock(), reason);
     }
 
-    /// Answers every open request. The first reason stays.
+    /// Closes the inbox and completes every open request. If it is already closed, the first reason is retained.
     fn close_locked(&self, state: &mut State, reason: UserError) {
         let reason = state.end.get_or_insert(reason).clone();
         if let Some(request) = state.current.take_if(|request| request.kind == Kind::Fail) {
@@ -430,7 +433,7 @@ impl Inbox {
         self.arrived.notify_one();
     }
 
-    /// Answers the current request.
+    /// Responds to the current request.
     pub(crate) fn answer(&self, line: Option<Line>) {
         let mut state = self.lock();
         let current = state.current.take();
@@ -451,7 +454,7 @@ impl Inbox {
         let _ = request.slot.set(Ok(line.map(Arc::new)));
     }
 
-    /// Waits for the next request that may be handled; `None` once it is closed.
+    /// Waits for the next request that may be handled. Returns `None` once the inbox is closed.
     async fn next(&self) -> Option<Vec<u8>> {
         loop {
             let wait = {
@@ -465,7 +468,7 @@ impl Inbox {
                     .iter()
                     .enumerate()
                     .filter(|(_, request)| state.admits(&request.kind, &request.path));
-                // Other requests go first, so that the model calls that they lead to can run together.
+                // Handle other requests before model calls, so that the model calls they lead to can run concurrently.
                 let first = admitted
                     .map(|(place, request)| (state.ready_at(request), request.kind == Kind::Ask, place))
                     .min()
@@ -480,12 +483,12 @@ impl Inbox {
                 let wake_at = expiry.into_iter().chain(first.map(|(at, _)| at)).min();
                 wake_at.map_or(Duration::MAX, |at| at.saturating_sub(now))
             };
-            // Either way the state has to be read again.
+            // Recheck the state after either a notification or a timeout.
             let _ = tokio::time::timeout(wait, self.arrived.notified()).await;
         }
     }
 
-    /// Locks the state, and ends a lease whose time is up.
+    /// Locks the state, first ending the lease if it has expired.
     fn lock_unexpired(&self) -> MutexGuard<'_, State> {
         let mut state = self.lock();
         let is_up = |time: &Duration| state.end.is_none() && self.clock.mono() >= state.seen_at + *time;
@@ -506,7 +509,7 @@ impl Inbox {
     }
 }
 
-/// Returns the reply in the answer to an `ask`.
+/// Extracts the model's reply from the response to an `ask`.
 pub fn reply_in(answer: Option<&Line>) -> Result<Reply, UserError> {
     match answer {
         Some(Line::Answer(Answer::Reply(reply))) => Ok(Reply::clone(reply)),

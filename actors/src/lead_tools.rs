@@ -1,4 +1,5 @@
-//! The tools that the lead answers, as models see them: delegation, paging, the blackboard, and coordination between the tasks of a job.
+//! Arguments and model-facing specifications of the tools that the lead handles: delegation, paging, the blackboard,
+//! and coordination between a job's tasks.
 
 use std::sync::Arc;
 
@@ -9,16 +10,16 @@ use serde_json::{Value, json};
 
 use crate::claims;
 
-/// Maximum bytes of a name or a ballot.
+/// Maximum length of a name or ballot.
 const NAME_BYTES_MAX: usize = 512;
 
-/// Maximum bytes of a subtask's description.
+/// Maximum length of a subtask's description.
 const TASK_BYTES_MAX: usize = 16 * 1024;
 
-/// Maximum wait and hold, in seconds: a day.
+/// Maximum time to wait or to hold a lock or leadership: one day.
 const SECONDS_MAX: f64 = 86_400.0;
 
-/// A call with valid arguments.
+/// A validated call of one of the lead's tools.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[expect(missing_docs, reason = "`specs` describes each tool and argument")]
@@ -42,7 +43,7 @@ pub enum LeadCall {
         wait_seconds: Option<Seconds>,
         hold_seconds: Option<Seconds>,
     },
-    /// Asks who leads, and takes the lead if nobody does.
+    /// Returns the group's leader, making the caller the leader if the group has none.
     Leader {
         name: Name,
         hold_seconds: Option<Seconds>,
@@ -67,7 +68,7 @@ pub enum LeadCall {
         after: Option<u32>,
         wait_seconds: Option<Seconds>,
     },
-    /// Returns a page of an artifact, perhaps after a wait for a new version.
+    /// Returns a page of an artifact, optionally after waiting for a new version.
     ReadArtifact {
         name: Name,
         after: Option<u32>,
@@ -89,7 +90,7 @@ pub enum LeadCall {
     },
 }
 
-/// A name of bounded length.
+/// A trimmed, non-empty name of limited length.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Name(pub String);
@@ -106,11 +107,11 @@ impl TryFrom<String> for Name {
     }
 }
 
-/// A bounded span of time.
+/// A duration of at most one day, deserialized from seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "f64")]
 pub struct Seconds {
-    /// In milliseconds.
+    /// The duration in milliseconds.
     pub ms: u64,
 }
 
@@ -133,7 +134,7 @@ impl TryFrom<f64> for Seconds {
 }
 
 impl LeadCall {
-    /// Reads a call, or returns what its agent is told of its arguments.
+    /// Parses and validates a call. An error is a message for the agent.
     pub fn read(call: &ToolCall) -> Result<Self, String> {
         let args = if call.args.is_null() {
             &json!({})
@@ -153,7 +154,7 @@ impl LeadCall {
     }
 }
 
-/// Returns the descriptions of these tools and of `claim`.
+/// Returns the specifications of these tools and of `claim`.
 pub fn specs() -> Vec<ToolSpec> {
     let name = of("string", "Its name, which all agents of this job share.");
     let wait = of("number", "Maximum seconds to wait. Default: 60.");

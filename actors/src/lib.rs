@@ -1,6 +1,7 @@
-//! The actors of one job: planner, worker, critic, executor and blackboard, and the gate that admits their calls.
+//! The actors of a job (planner, worker, critic, executor and blackboard) and the gate that admits their calls.
 //!
-//! It may depend on the `runtime` libraries below the daemon, but reaches `signals` and `gossip` only through a port.
+//! This crate may depend on the `runtime` libraries below the daemon, but uses `signals` and `gossip` only through a
+//! port.
 
 pub mod agent;
 pub mod answer;

@@ -1,7 +1,8 @@
-//! Memo keys: under which name a finished task's work is found again.
+//! Memo keys, under which a finished task's output is found for reuse.
 //!
-//! A key covers everything that the work depends on, and nothing else: two tasks of one key would ask the same of the
-//! same model about the same content. Prompts and checks are covered by their role's address, so a changed one is new work.
+//! A key covers exactly what the work depends on: two tasks with the same key would send the same request about the
+//! same content to the same model. The role's digest covers its prompts and checks, so changing either yields a new
+//! key.
 
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::Digest;
@@ -17,26 +18,27 @@ use serde_json::{Value, json};
 
 use crate::plain::composer_of;
 
-/// Changes when the same inputs give other work for a reason that is not in the key.
+/// Incremented when the same inputs produce different work for a reason that the key does not cover.
 const MEMO_VERSION: u32 = 2;
 
-/// What a task works on.
+/// The input of a task.
 #[derive(Debug, Clone, Copy)]
 pub enum MemoInput<'a> {
     /// One item of a list.
     Item(&'a Item),
-    /// What others have made, or what it finds by itself.
+    /// The outputs of other tasks, or documents that the task finds by itself.
     Whole {
-        /// Bodies of the outputs that it builds on, in the order of their tasks.
+        /// The digests of the outputs that the task builds on, in task order.
         bodies: &'a [Digest],
-        /// What was covered of the job's documents.
+        /// The coverage of the job's documents.
         coverage: &'a Coverage,
     },
 }
 
-/// The key of a node's task; nothing where no model works, because then there is nothing worth remembering.
+/// Returns the memo key of a plan node's task, or `None` if its work is not reusable. Except for table rows, only a
+/// model's work is memoized.
 ///
-/// The tenant is no part of it: a key is looked up only among the tenant's own jobs.
+/// The key omits the tenant, because lookups only search that tenant's jobs.
 pub fn memo_key(
     spec: &JobSpec,
     node: &PlanNode,
@@ -57,7 +59,7 @@ pub fn memo_key(
         return None;
     }
     if !role.spec.tools.is_empty() && matches!(input, MemoInput::Item(_)) {
-        // What its tools have shown it of other documents stands in no key.
+        // The key cannot cover the other documents that the role's tools may have read.
         return None;
     }
     let is_for_lead = |tool: &str| LEAD_TOOLS.contains(&tool) && !roles.bundle().tools.contains_key(tool);
@@ -67,7 +69,7 @@ pub fn memo_key(
         .iter()
         .any(|tool| tool == CLAIM_TOOL || is_for_lead(tool))
     {
-        // Its work depends on other tasks, and reused work would neither claim nor coordinate.
+        // The work depends on other tasks, and reusing it would skip its claims and coordination.
         return None;
     }
     let own_tools = own_tools(roles, role)?;
@@ -93,7 +95,7 @@ pub fn memo_key(
         .iter()
         .any(|check| matches!(check, CheckSpec::Program(_)))
     {
-        // Other programs, and other wishes that they read, may refuse what was accepted.
+        // Different check programs, or different parameters for them, may reject what was accepted before.
         parts["checks"] = json!([roles.files().address, spec.all_params()]);
     }
     let settings = spec.work.settings();
@@ -104,15 +106,17 @@ pub fn memo_key(
         parts["tools"] = json!(own_tools);
     }
     if let Some(answers) = known_answers(spec, input) {
-        // Work that a check has accepted by other answers is not accepted by these.
+        // Work accepted against other known answers may not pass against these.
         parts["answers"] = json!(answers);
     }
     Some(Digest::of(parts.to_string().as_bytes()))
 }
 
-/// Returns the hash of all that a row's result depends on, besides its cells, its model and what its tools return.
+/// Returns the hash of everything that a row's result depends on, other than its cells, its model and its tools'
+/// results.
 ///
-/// There is none if rows work together, or if a worker's code may have changed unseen and no key says to run each row once.
+/// Returns `None` if rows coordinate with each other, or if an unversioned worker's code may have changed and the table
+/// has no key that requests one run per row.
 pub fn context_of_rows(
     spec: &JobSpec,
     node: &PlanNode,
@@ -147,8 +151,8 @@ pub fn context_of_rows(
     Some(Digest::of(parts.to_string().as_bytes()))
 }
 
-/// The addresses of the tools of its bundle that a role may call; nothing where one of them reads what stands in no
-/// key.
+/// Returns the addresses of the bundle tools that a role may call, or `None` if any is impure and so reads data that
+/// the key does not cover.
 fn own_tools(roles: &Roles, role: &ReadyRole) -> Option<Vec<Digest>> {
     let own = roles.own_tools();
     let may_call = |name: &String| {
@@ -165,7 +169,7 @@ fn own_tools(roles: &Roles, role: &ReadyRole) -> Option<Vec<Digest>> {
     pure.collect()
 }
 
-/// Whose opinion is asked for, and in which words.
+/// Returns the reviewing model and the critic role's digest, if a model reviews the work.
 fn opinion(spec: &JobSpec, node: &PlanNode, roles: &Roles, role: &ReadyRole) -> Option<Value> {
     let critic = role.spec.critic().filter(|_| node.review && spec.review.opinion);
     let critic = roles.get(critic?)?;
@@ -173,7 +177,7 @@ fn opinion(spec: &JobSpec, node: &PlanNode, roles: &Roles, role: &ReadyRole) -> 
     Some(json!([model, critic.digest]))
 }
 
-/// What is known beforehand of the document that is read.
+/// Returns the known answers for the task's document, if any.
 fn known_answers<'a>(spec: &'a JobSpec, input: MemoInput<'a>) -> Option<Vec<&'a String>> {
     let MemoInput::Item(item) = input else {
         return None;
@@ -183,11 +187,12 @@ fn known_answers<'a>(spec: &'a JobSpec, input: MemoInput<'a>) -> Option<Vec<&'a 
     (!known.is_empty()).then_some(known)
 }
 
-/// Whose work it may be. Work of any model of a routed job is as good as what the next run would be given.
+/// Returns the models that may produce the work. In a routed job, work from any of its models is as good as what a new
+/// run would produce.
 fn models(spec: &JobSpec, role: &RoleSpec) -> Value {
     match spec.models_of(Some(role)) {
         [] => json!(spec.usual_model(Some(role))),
-        // Any of them may have the last word, also where nothing is learned of them.
+        // Any of them may produce the final result, even if the job learns nothing about them.
         models => json!(models),
     }
 }
@@ -205,11 +210,12 @@ fn input_parts(role: &ReadyRole, input: MemoInput<'_>) -> Value {
             json!({ "bodies": bodies, "listing": coverage.listing })
         }
         MemoInput::Whole { bodies, coverage } => {
-            // A document's content counts through what was made of it; its name counts because results list it.
+            // A document's content is covered by the outputs made from it. Its name is included because results list
+            // it.
             let documents = coverage.listing.documents.iter();
             let documents: Vec<Value> = documents
                 .map(|document| match document.extracted {
-                    // Citations name its pages and its whole text.
+                    // Citations refer to its pages and its full text.
                     Some(_) => json!([document.path, document.digest]),
                     None => json!([document.path, document.encoding]),
                 })

@@ -1,8 +1,8 @@
-//! Merges: what comes of a proposal to an artifact that others have changed since the version that it is based on.
+//! Three-way merge of a proposed change into an artifact that has changed since the proposal's base version.
 //!
-//! JSON is merged field by field, a list entry by entry, and text line by line, also within a field. Additions in the same
-//! place are all kept. Other changes to the same place are a conflict. The choice rejected was to merge JSON as text: a
-//! script in a field is one line to it, and two fields that stand side by side would be a conflict.
+//! JSON objects are merged by field, lists by entry, and text by line, including text inside a field. Additions at the
+//! same position are all retained. Any other changes at the same position conflict. JSON is not merged as text, because
+//! a script in a field would be a single line, and changes to adjacent fields would conflict.
 
 use std::sync::Arc;
 
@@ -13,33 +13,31 @@ use anthill_contracts::ports::tool::canonical_json;
 use serde_json::{Map, Value};
 use similar::{DiffableStr as _, MergeResolution, TextMerge};
 
-/// Most versions that may have followed the one that a proposal is based on.
+/// Maximum number of versions by which a proposal's base may be behind the newest.
 pub(crate) const VERSIONS_BEHIND_MAX: usize = 100;
 
-/// What comes of a proposal.
+/// The result of merging a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Merge {
-    /// The artifact with the change in it.
+    /// The artifact with the change applied.
     Merged(Vec<u8>),
-    /// Others have changed the same place; this says which.
+    /// Another change conflicts with this one, at the location described.
     Conflict(String),
-    /// What it is based on does not count any more; this says why.
+    /// The proposal's base is no longer usable, for the reason given.
     Stale(String),
 }
 
-/// Three bodies of one artifact.
+/// The three versions of an artifact that a merge needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bodies<'a> {
-    /// What the proposal is based on.
+    /// The version that the proposal is based on.
     pub(crate) base: &'a [u8],
-    /// The newest version.
     pub(crate) newest: &'a [u8],
-    /// The proposal.
     pub(crate) proposed: &'a [u8],
 }
 
-/// Merges a proposal that is based on this version with all that `history`, the artifact's versions from the first on,
-/// has changed since.
+/// Merges a proposal based on `base` with all later changes. `history` holds all versions of the artifact, oldest
+/// first.
 pub(crate) fn merge(
     history: &[Arc<ArtifactVersion>],
     base: Digest,
@@ -94,15 +92,16 @@ pub(crate) fn merge(
     }
 }
 
-/// How many versions have followed this one; nothing where the owner has written the artifact anew since, or has never
-/// had such a version.
+/// Returns the number of versions after `base`, or `None` if the owner has since rewritten the artifact or never had
+/// that version.
 fn versions_behind(history: &[Arc<ArtifactVersion>], base: Digest) -> Option<usize> {
     let own = history.iter().rposition(|version| version.change.is_none());
     let present = &history[own.unwrap_or(0)..];
     if let Some(place) = present.iter().rposition(|version| version.body == base) {
         return Some(present.len() - place - 1);
     }
-    // Work that the owner has taken from an earlier job is no version; the first change to it says what it was.
+    // Work that the owner reused from an earlier job has no version, but the first change to it records its digest as
+    // the base.
     let first = present.first().and_then(|version| version.change.as_ref());
     let is_first = first.is_none_or(|change| change.base == base);
     (own.is_none() && is_first).then_some(present.len())
@@ -156,7 +155,7 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
                 .ok_or_else(place)
         }
         _ if newest == proposed => Ok(newest.cloned()),
-        // Two values for an empty field are not two additions.
+        // Two values for a previously empty field conflict, instead of counting as two additions.
         (Some(Value::String(base)), Some(Value::String(newest)), Some(Value::String(proposed)))
             if !base.is_empty() =>
         {
@@ -166,7 +165,8 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
     }
 }
 
-/// Whether a list has only gained entries. If neither side's has, it may be a tuple, whose entries belong together.
+/// Whether `side` only adds entries to `base`. If neither side does, the list may be a tuple, which must not be merged
+/// by entry.
 fn only_adds(base: &[Value], side: &[Value]) -> bool {
     let mut entries = side.iter();
     base.iter().all(|kept| entries.any(|entry| entry == kept))
@@ -178,7 +178,7 @@ fn merge_lists(base: &[Value], [newest, proposed]: [&[Value]; 2]) -> Option<Vec<
             .map(|entry| canonical_json(entry) + "\n")
             .collect::<String>()
     });
-    // Only its author knows whether an equal entry is a second vote or the same repair.
+    // Equal additions conflict, because only the author knows whether one is a second vote or the same fix.
     merge_entries(&lines, [newest, proposed], |earlier, later| {
         let is_new = !later.iter().any(|entry| earlier.contains(entry));
         is_new.then(|| [earlier, later].concat())
@@ -187,7 +187,7 @@ fn merge_lists(base: &[Value], [newest, proposed]: [&[Value]; 2]) -> Option<Vec<
 }
 
 fn merge_lines(base: &str, [newest, proposed]: [&str; 2], at: &str) -> Result<String, String> {
-    // Without its line break, the last line would be changed by every addition.
+    // Add a missing final newline, or every appended line would also change the last one.
     let is_open = |text: &str| !text.is_empty() && !text.ends_with('\n');
     let texts = [base, newest, proposed].map(|text| text.to_owned() + if is_open(text) { "\n" } else { "" });
     let sides = [&texts[1], &texts[2]].map(|text| text.as_str().tokenize_lines());
@@ -214,8 +214,8 @@ fn merge_lines(base: &str, [newest, proposed]: [&str; 2], at: &str) -> Result<St
     Ok(text)
 }
 
-/// Merges the entries of two sides, or returns the number of the first in conflict. `texts` has the base and both sides with an entry
-/// per line, and `join` combines what both have added in one place.
+/// Merges the entries of two sides, or returns the 1-based number of the first conflicting entry. `texts` holds the
+/// base and both sides with one entry per line. `join` combines additions that both sides made at the same position.
 fn merge_entries<T: Clone>(
     texts: &[String; 3],
     [newest, proposed]: [&[T]; 2],

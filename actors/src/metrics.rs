@@ -1,4 +1,4 @@
-//! Metrics of the agents, by constant names and with bounded labels.
+//! The agents' metrics. Names are constants, and labels have bounded cardinality.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,28 +10,29 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogra
 
 use crate::agent::AgentKind;
 
-/// Tool calls that ended, by `tool` and `outcome`: `ok`, `failed` or `unknown`.
+/// Completed tool calls, by `tool` and `outcome` (`ok`, `failed` or `unknown`).
 pub const TOOL_CALLS_TOTAL: &str = "anthill_actors_tool_calls_total";
 
-/// Time that they took, by `tool`.
+/// Duration of tool calls, by `tool`.
 pub const TOOL_CALL_SECONDS: &str = "anthill_actors_tool_call_seconds";
 
-/// Actions that policy has refused, by `tenant` and by what has refused them: `allow_list`, `guard` or `quota`.
+/// Actions denied by policy, by `tenant` and cause (`allow_list`, `guard` or `quota`).
 pub const REFUSED_ACTIONS_TOTAL: &str = "anthill_actors_refused_actions_total";
 
-/// Calls of pure tools of bundles, by outcome: `hit` where a result was cached or an equal call under way, else `miss`.
+/// Cache lookups for pure bundle tools, by outcome: `hit` if the result was cached or an identical call was in flight,
+/// otherwise `miss`.
 pub const TOOL_CACHE_LOOKUPS_TOTAL: &str = "anthill_actors_tool_cache_lookups_total";
 
-/// Agents that ended, by kind and outcome.
+/// Finished agents, by kind and outcome.
 pub const AGENTS_TOTAL: &str = "anthill_actors_agents_total";
 
-/// What waits for its turn, by what it is: `agent`, `call`, or `worker` for a task that has none.
+/// Queue length, by kind: `agent`, `call`, or `worker` for tasks waiting for an SDK worker.
 pub const AWAITED_TURNS: &str = "anthill_actors_awaited_turns";
 
-/// Time until the turn of what had to wait for it has come, by what it is: `agent` or `call`.
+/// Time spent queued for a slot, by kind (`agent` or `call`). Excludes requests that did not wait.
 pub const TURN_WAIT_SECONDS: &str = "anthill_actors_turn_wait_seconds";
 
-/// Age of the oldest that waits for its turn, by what it is: `agent` or `call`.
+/// Age of the oldest queue entry, by kind (`agent` or `call`).
 pub const LONGEST_WAIT_SECONDS: &str = "anthill_actors_longest_wait_seconds";
 
 /// Artifact versions that became durable.
@@ -40,16 +41,16 @@ pub const ARTIFACT_VERSIONS_TOTAL: &str = "anthill_actors_artifact_versions_tota
 /// Reviews, by verdict.
 pub const REVIEWS_TOTAL: &str = "anthill_actors_reviews_total";
 
-/// Parts of the work that operators hold back now.
+/// The number of active holds.
 pub const HOLDS: &str = "anthill_actors_holds";
 
-/// The highest level at which work goes on with less than usual, by whose work it is: `all` or `tenant`.
+/// The highest active degradation level, by scope (`all` or `tenant`).
 pub const DEGRADED_LEVELS: &str = "anthill_actors_degraded_levels";
 
-/// Calls and programs that operators have cut off while they were under way.
+/// Calls and programs that an operator killed in flight.
 pub const CUT_OFF_CALLS_TOTAL: &str = "anthill_actors_cut_off_calls_total";
 
-/// Tells the recorder what each metric means.
+/// Registers the metrics' descriptions and initializes their series to zero.
 pub fn describe() {
     describe_calls();
     describe_turns();
@@ -123,13 +124,14 @@ fn describe_work() {
     );
 }
 
-/// Counters with one label, the label, and its values.
+/// Single-label counters, each with its label and the label's values.
 const KNOWN: [(&str, &str, &[&str]); 2] = [
     (TOOL_CACHE_LOOKUPS_TOTAL, "outcome", &["hit", "miss"]),
     (REVIEWS_TOTAL, "verdict", &["accepted", "rejected"]),
 ];
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Creates the series up front. A counter that first appears with its first event shows no increase, so its alert would
+/// not fire.
 fn begin_at_zero() {
     for name in [ARTIFACT_VERSIONS_TOTAL, CUT_OFF_CALLS_TOTAL] {
         counter!(name).increment(0);
@@ -151,14 +153,14 @@ fn begin_at_zero() {
     holds(0);
 }
 
-/// What a tenant may do is counted from the moment at which it is known.
+/// Initializes a tenant's counters to zero.
 pub fn tenant_known(tenant: &Arc<str>) {
     for by in ["allow_list", "guard", "quota"] {
         counter!(REFUSED_ACTIONS_TOTAL, "tenant" => Arc::clone(tenant), "by" => by).increment(0);
     }
 }
 
-/// The same for a tool, by its label.
+/// Initializes the series of a tool label to zero.
 pub fn tool_known(tool: &Arc<str>) {
     for outcome in ["ok", "failed", "unknown"] {
         counter!(TOOL_CALLS_TOTAL, "tool" => Arc::clone(tool), "outcome" => outcome).increment(0);
@@ -166,13 +168,13 @@ pub fn tool_known(tool: &Arc<str>) {
     drop(histogram!(TOOL_CALL_SECONDS, "tool" => Arc::clone(tool)));
 }
 
-/// Counts an action that policy refuses; `by` is `allow_list`, `guard` or `quota`.
+/// Counts an action denied by policy. `by` is `allow_list`, `guard` or `quota`.
 pub fn refused_action(tenant: &TenantId, by: &'static str) {
     let tenant = labels::TENANTS.of(tenant.as_str());
     counter!(REFUSED_ACTIONS_TOTAL, "tenant" => tenant, "by" => by).increment(1);
 }
 
-/// Counts a call of a tool that has taken this long.
+/// Records a tool call's outcome and duration.
 pub(crate) fn tool_call(tool: Arc<str>, outcome: &'static str, time: Duration) {
     counter!(TOOL_CALLS_TOTAL, "tool" => Arc::clone(&tool), "outcome" => outcome).increment(1);
     histogram!(TOOL_CALL_SECONDS, "tool" => tool).record(time);
@@ -186,7 +188,7 @@ pub(crate) fn agent(kind: &'static str, outcome: &'static str) {
     counter!(AGENTS_TOTAL, "kind" => kind, "outcome" => outcome).increment(1);
 }
 
-/// `of` is `agent` or `call`, here and below.
+/// Adjusts the queue length gauge. `of` is `agent`, `call` or `worker`.
 pub(crate) fn turns_awaited(of: &'static str, change: f64) {
     gauge!(AWAITED_TURNS, "of" => of).increment(change);
 }

@@ -1,4 +1,4 @@
-//! The work of a role that brings no composer: its model is shown what the task is about, and its answer is the output.
+//! The default composer, for a role that names none. The model is shown the task's input, and its answer is the output.
 
 use std::sync::Arc;
 
@@ -14,23 +14,24 @@ use anthill_contracts::ports::native::{
 use anthill_contracts::ports::sources::Sources;
 use serde_json::{Map, Value, json};
 
-/// The kind of a table's row, and its key in the material's data. It is no piece, because pieces may be left out of a prompt.
+/// The material kind of a table row, and its key in the material's data. A row is not a piece, because pieces may be
+/// omitted from a prompt.
 pub(crate) const ROW: &str = "row";
 
-/// The key, among the material's words, of the name of its document or chunk.
+/// The key in the material's `words` that holds the name of its document or chunk.
 pub(crate) const DOCUMENT: &str = "#document";
 
-/// Under which name a role that proposes changes is given what it changes.
+/// The key under which a role that proposes changes receives the artifact to change.
 pub(crate) const TARGET: &str = "target";
 
-/// Composes for a role without a composer.
+/// The composer for a role that names none.
 #[derive(Debug, Clone)]
 pub(crate) struct Plain {
-    /// What the role works on.
     pub(crate) input: RoleInput,
-    /// The contract of what it makes.
+    /// The name of the output's contract.
     pub(crate) output: String,
-    /// Whether a text with nothing in it counts as work: a program that finds nothing says so, a model has failed.
+    /// Whether empty text is a valid output. From a program it means that nothing was found, but from a model it is a
+    /// failure.
     pub(crate) may_be_empty: bool,
 }
 
@@ -133,7 +134,7 @@ fn text_piece(text: String) -> Piece {
     }
 }
 
-/// An item that is no document: an element of a list as the data that it is, a text in words.
+/// Converts an item that is not a document to a piece: structured data for a non-string value, and text otherwise.
 fn item_piece(item: &Item) -> Piece {
     let text = item.text().into_owned();
     match &item.value {
@@ -146,7 +147,7 @@ fn item_piece(item: &Item) -> Piece {
     }
 }
 
-/// What another agent has made: JSON as data where it is that.
+/// Converts another agent's output to a piece, as structured data if it is valid JSON.
 fn output_piece(output: &Blob) -> Piece {
     let text = String::from_utf8_lossy(output.bytes()).trim().to_owned();
     let data = serde_json::from_slice(output.bytes());
@@ -157,7 +158,7 @@ fn output_piece(output: &Blob) -> Piece {
     }
 }
 
-/// The composer of a role: the registered one that it names, or else this.
+/// Returns the registered composer that a role names, or the default composer if it names none.
 pub(crate) fn composer_of(
     natives: &anthill_contracts::ports::native::Natives,
     role: &anthill_contracts::job::bundle::RoleSpec,

@@ -1,11 +1,11 @@
-//! Plans: from the bundle, from the spec or from a model, and what makes one acceptable.
+//! Selects, generates and validates plans, which come from the bundle, the job's spec or a model.
 //!
-//! A plan is validated before anything is spent on it, with every reason at once, in words that its author can mend:
-//! a model gets them back in the next request, a person reads them. The choice rejected was to let the lead find out
-//! while it carries the plan out; then the first flaw costs the work of every node before it.
+//! A plan is validated before anything is spent on it. All violations are reported at once, worded so that the author
+//! can fix them: a model receives them in its next request, and a person reads them. Leaving it to the lead to find
+//! errors at run time would waste the work of every node before the first error.
 //!
-//! The result of a job is the output of the one node that no other node needs. Where a role says so, its work is checked
-//! by a `check` node before it leaves the job.
+//! A job's result is the output of the one plan node that no other depends on. If a role requires it, a `check` node
+//! verifies its work before that leaves the job.
 
 use std::sync::Arc;
 
@@ -35,15 +35,16 @@ pub use spec::{asking, is_advised, is_for_workers, validate_spec, with_defaults}
 pub use subplans::{another_round, collapse, expand, free_name};
 pub use validate::{PlanFlaw, validate};
 
-/// How often a model may propose a plan, the first time included.
+/// Maximum number of plans that a model may propose, including the first.
 pub const PROPOSALS_MAX: u32 = 3;
 
-/// Most bytes of a proposed plan.
+/// Maximum size of a proposed plan.
 const PLAN_BYTES_MAX: usize = 256 * 1024;
 
-/// The plan that needs no model to be written, and its author; nothing where a model must plan, or where the spec
-/// promises a plan and holds none. Where the spec leaves the plan open, the one is taken that was learned to suit jobs
-/// like this, or else the bundle's usual one.
+/// Returns the job's plan and its author if no model is needed to write it. Returns `None` if a model must plan, or if
+/// the plan that the spec refers to is missing.
+///
+/// If the spec leaves the choice open, this uses the plan learned for similar jobs, or else the bundle's default.
 pub fn plan_of(
     spec: &JobSpec,
     roles: &Roles,
@@ -61,7 +62,7 @@ pub fn plan_of(
     Some((plan, format!("template:{name}")))
 }
 
-/// The plan that a receipt names, among those of the bundle; what cannot be understood names none.
+/// Returns the bundle plan that a receipt recommends, or `None` if it names no known plan or cannot be parsed.
 pub fn learned_plan<'a>(receipt: &Receipt, roles: &'a Roles) -> Option<&'a str> {
     let shapes = receipt.exposures.iter().filter(|exposure| exposure.kept);
     let said = shapes
@@ -78,27 +79,27 @@ pub fn learned_plan<'a>(receipt: &Receipt, roles: &'a Roles) -> Option<&'a str> 
     known.find(|name| **name == said && !bundle.is_part(name))
 }
 
-/// The node whose output is the job's result: the only one that no other node needs.
+/// Returns the node whose output is the job's result: the only one that no other node depends on.
 pub fn result_node(plan: &Plan) -> Option<&PlanNode> {
     let mut ends = graph::ends(plan).into_iter();
     let end = ends.next();
     end.filter(|_| ends.next().is_none())
 }
 
-/// What a planner knows beside the job and the roles.
+/// A planner's inputs other than the job's spec and roles.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlanContext<'a> {
-    /// How many documents the job may read.
+    /// The number of documents that the job may read.
     pub documents: usize,
-    /// Why earlier proposals were refused.
+    /// The reasons why earlier proposals were rejected.
     pub refused: &'a [String],
-    /// What went wrong with the plan that is to be changed.
+    /// The failures of the plan being revised.
     pub failed: &'a [String],
-    /// The plan that is to be changed, if there is one.
+    /// The plan being revised, if any.
     pub plan: Option<&'a Plan>,
 }
 
-/// The work of writing a plan, or of writing one anew that has failed.
+/// Builds the work order for writing a plan or revising a failed one.
 pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -> WorkOrder {
     let bundle = roles.bundle();
     let documents = ground.documents;
@@ -128,7 +129,7 @@ pub fn plan_order(spec: &JobSpec, roles: &Arc<Roles>, ground: PlanContext<'_>) -
     WorkOrder::new(spec, roles, roles.planner(), material)
 }
 
-/// The plan as a model could write it, which asks no person.
+/// Removes the `ask` nodes from a plan, because a model may not write them.
 fn without_questions(plan: &Plan) -> Plan {
     let is_asked = |name: &String| plan.node(name).is_some_and(|node| node.kind == NodeKind::Ask);
     let others = plan.iter().filter(|node| node.kind != NodeKind::Ask);
@@ -141,7 +142,8 @@ fn without_questions(plan: &Plan) -> Plan {
     others.collect()
 }
 
-/// Reads a model's answer as a plan, or says why it is none. What a node without a role cannot use is dropped.
+/// Parses a model's answer as a plan, or returns the reasons why it is invalid. Clears settings that do not apply to a
+/// node's kind.
 pub fn parse_plan(reply_text: &str, roles: &Roles) -> Result<Plan, Vec<String>> {
     if reply_text.len() > PLAN_BYTES_MAX {
         let length = reply_text.len();
@@ -171,7 +173,7 @@ pub fn parse_plan(reply_text: &str, roles: &Roles) -> Result<Plan, Vec<String>> 
     Ok(plan)
 }
 
-/// The kinds of nodes that a role can work on.
+/// Returns the kinds of plan node that a role with this input can work on.
 pub fn kinds_of(input: RoleInput) -> &'static [NodeKind] {
     match input {
         RoleInput::None | RoleInput::Inputs => &[NodeKind::Agent],
@@ -180,7 +182,8 @@ pub fn kinds_of(input: RoleInput) -> &'static [NodeKind] {
     }
 }
 
-/// The roles that a plan may name, as a model is told of them. A critic is named by checks and by no plan.
+/// Describes, for the planner's prompt, the roles that a plan may use. Critics are omitted, because only checks refer
+/// to them.
 fn roles_in_words(roles: &Roles) -> Vec<Value> {
     let listed = roles.bundle().roles.iter().filter(|(_, role)| works(role));
     let told = listed.map(|(name, role)| {
@@ -193,8 +196,8 @@ fn roles_in_words(roles: &Roles) -> Vec<Value> {
     told.collect()
 }
 
-/// The tools that a plan may call, as a model is told of them. Where the bundle brings none, the form of its plan has no
-/// calls, and it is told of no tool.
+/// Describes, for the planner's prompt, the tools that a plan may call. Empty if the bundle has no tools, because its
+/// plan schema then has no calls.
 fn tools_in_words(roles: &Roles) -> Vec<Value> {
     let has_calls = !roles.bundle().tools.is_empty();
     let told = roles
@@ -207,7 +210,7 @@ fn tools_in_words(roles: &Roles) -> Vec<Value> {
     told.collect()
 }
 
-/// The names of the roles that fit.
+/// Returns the names of the roles that a plan may use and that satisfy `fits`, joined with "and".
 fn names(roles: &Roles, fits: impl Fn(&anthill_contracts::job::bundle::RoleSpec) -> bool) -> String {
     let fitting = roles
         .bundle()
@@ -225,7 +228,7 @@ fn fields(value: Value) -> Map<String, Value> {
     }
 }
 
-/// A plan as people would write it: without the keys that say nothing.
+/// Formats a plan as a person would write it, omitting null, false and empty values.
 fn example_text(plan: Value) -> String {
     serde_json::to_string_pretty(&pruned(plan)).expect("a JSON value is always JSON text")
 }
@@ -250,7 +253,7 @@ fn says_nothing(value: &Value) -> bool {
     }
 }
 
-/// `tokens_in 100000, usd $0.50`; empty without limits.
+/// Formats limits as in `tokens_in 100000, usd $0.50`. Returns an empty string if nothing is limited.
 pub fn limits_in_words(limits: &Limits) -> String {
     let known = Dimension::ALL.into_iter().filter_map(|dimension| {
         let limit = limits.get(dimension)?;

@@ -1,8 +1,9 @@
-//! Planner: asks a model for the job's plan, then stops.
-//! Parent: `Lead`, temporary; a crash is another attempt. Talks to: a `Provider`, through its
-//! [`step agent`](crate::step_agent).
-//! Survives a restart: nothing; the journal holds its steps and the reasons of every refusal.
-//! Invariants: it proposes and never decides: the lead has every proposal validated before anything is spent on it.
+//! The planner agent, which requests the job's plan from a model and then stops.
+//!
+//! - Parent: `Lead`, temporary. A crash starts another attempt.
+//! - Talks to: a `Provider`, through its [`step agent`](crate::step_agent).
+//! - Survives a restart: nothing. The journal holds its steps and the reasons for every rejection.
+//! - Invariants: it only proposes. The lead validates every proposal before anything is spent on it.
 
 use std::sync::Arc;
 
@@ -16,22 +17,21 @@ use crate::agent::AgentEvent;
 use crate::planner::{PlanContext, parse_plan, plan_order};
 use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, Past, Prepared, replay};
 
-/// What a planner has to do, as its journal tells it.
+/// A planner's assignment, derived from the journal.
 #[derive(Debug, Clone)]
 pub struct PlannerTask {
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// How many documents the job may read.
+    /// The number of documents that the job may read.
     pub documents: usize,
-    /// Why earlier proposals were refused, all of them together.
+    /// The reasons why all earlier proposals were rejected.
     pub refused: Vec<String>,
-    /// What went wrong with its plan, where it is to change that.
+    /// The failures of the plan being revised, if any.
     pub failed: Vec<String>,
-    /// The plan that is to be changed.
+    /// The plan being revised.
     pub plan: Option<Plan>,
-    /// What it is shown of what others have learned.
+    /// The signals that the planner is shown.
     pub receipt: Option<Receipt>,
-    /// What it has asked already for this proposal.
+    /// The steps already recorded for this proposal.
     pub past: Past,
 }
 

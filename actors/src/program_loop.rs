@@ -1,14 +1,16 @@
-//! The steps of a program that does a role's work, as a pure machine: each request is replayed, or reserved, run and recorded.
+//! The pure state machine for a role that a program runs. Each of the program's requests is either replayed, or
+//! reserved, run and recorded.
 //!
-//! A restarted program asks again from the beginning. A request is matched with the journal by its digest, and equal requests by
-//! their order, so requests that are made in parallel replay in any order. A request that is not on record runs live, unless a
-//! recorded write has not been replayed: a program that has gone another way could make that write again in another form.
+//! A restarted program repeats its requests from the start. Requests are matched with the journal by digest, and
+//! identical ones by order, so parallel requests can replay in any order. An unrecorded request runs live, unless a
+//! recorded write has not been replayed yet, because a program that has diverged could repeat that write in another
+//! form.
 //!
-//! A step's label names the steps that it was made within. A step that has an outcome does not run again, so the requests within it
-//! count as replayed.
+//! A step's label names its enclosing steps. A step with a recorded outcome does not run again, so the requests inside
+//! it count as replayed.
 //!
-//! Repeated calls are no sign that a program has stalled: it may look the same thing up for each row of a table. Its budget and
-//! its time bound its calls, and it has stalled only if it submits the same rejected work again.
+//! Repeated calls do not indicate a stall, because a program may make the same lookup for each row of a table. Its
+//! budget and timeout limit its calls, and it counts as stalled only if it resubmits work that was already rejected.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,130 +27,127 @@ use serde::{Deserialize, Serialize};
 use crate::stall::StallDetector;
 use crate::step_loop::Action;
 
-/// The start of [`ToolCall::call`] for a program's own step; its key follows.
+/// The prefix of [`ToolCall::call`] for a step that the program runs itself. The step's key follows.
 pub const OWN_STEP: &str = "step:";
 
-/// The start of [`ToolCall::call`] for a tool call that has a key. Without a key the field is empty.
+/// The prefix of [`ToolCall::call`] for a tool call with a key. Without a key, the field is empty.
 pub const KEYED_CALL: &str = "key:";
 
 /// A recorded request with its answer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answered {
-    /// The number of its step.
+    /// The step's sequence number.
     pub seq: u32,
     /// The digest of the whole request.
     pub request: Digest,
-    /// The digest of its recorded body, which may only add to another.
+    /// The digest of the stored request blob, which may be a delta on an earlier one.
     pub body: Digest,
-    /// The answer.
     pub answer: Answer,
-    /// The call, unless the request went to a model.
+    /// The call, or `None` for a model request.
     pub call: Option<RecordedCall>,
 }
 
-/// A model's reply as it is stored.
+/// The stored form of a model's reply.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredReply<'a> {
     #[serde(flatten)]
     pub(crate) reply: Cow<'a, ModelReply>,
-    /// The path of the steps that its call was made within.
+    /// The path of the steps that enclose the call.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) within: String,
 }
 
-/// A recorded tool call or own step, without its arguments.
+/// A recorded tool call or program step, without its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedCall {
-    /// Its id.
     pub id: ToolCallId,
-    /// The tool's name.
     pub tool: String,
-    /// Its [`ToolCall::call`].
+    /// The value of its [`ToolCall::call`].
     pub label: String,
 }
 
-/// Writes by their ids, each with its tool's name and the digest of the arguments that were asked for.
+/// Writes by call ID, each with its tool's name and the digest of the requested arguments.
 pub type Writes = BTreeMap<ToolCallId, (String, Digest)>;
 
-/// What earlier runs of a program have done in this round.
+/// The steps that earlier runs of a program recorded in this round.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Record {
-    /// The number of the round's first step, if it has one.
+    /// The sequence number of the round's first step, if any.
     pub first_seq: Option<u32>,
-    /// The answers, in the order in which they were asked for.
+    /// The recorded answers, in request order.
     pub answers: Vec<Answered>,
-    /// The requests whose unknown outcomes are not replayed.
+    /// The requests with unknown outcomes, which run again instead of being replayed.
     pub repeats: Vec<Digest>,
     /// The writes that took effect or were approved. The last one may have no step yet.
     pub writes: Writes,
-    /// The calls that are in the ledger and have no step yet.
+    /// The calls that are in the effect ledger but have no step yet.
     pub open_calls: BTreeSet<ToolCallId>,
-    /// The paths of the model calls that were made within steps, by their numbers.
+    /// The paths of the model calls made inside other steps, by sequence number.
     pub paths: BTreeMap<u32, String>,
 }
 
 /// A program's request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Wanted {
-    /// The answer of a model.
+    /// A model call.
     Model(Arc<ModelRequest>),
-    /// The outcome of a tool or of an own step.
+    /// A tool call, or a step that the program runs itself.
     Tool {
-        /// The call.
         call: Arc<ToolCall>,
-        /// Whether it writes.
+        /// Whether the call is a write.
         writes: bool,
     },
 }
 
-/// What follows from a request.
+/// The decision on how to serve a program's request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reaction {
-    /// It is on record, with this answer.
+    /// The request is journaled, with this answer.
     Tell(Answer),
-    /// It is new, and runs live.
+    /// The request is new and runs live.
     Take(Action),
-    /// It is not the request that the record leads to expect.
+    /// The request differs from the one that the journal predicts.
     Mismatch(Mismatch),
 }
 
-/// A request that departs from the record.
+/// A request that diverges from the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mismatch {
-    /// The number and the body of the recorded request to compare it with.
+    /// The sequence number and blob digest of the recorded request to compare it with.
     pub expected: Option<(u32, Digest)>,
-    /// A recorded write that has not been replayed. Without one, the request runs live when it is made again.
+    /// The tool of a recorded write that has not been replayed. If `None`, the request runs live when it is retried.
     pub write: Option<String>,
 }
 
-/// The machine.
+/// The replay and step state of one run of a program.
 #[derive(Debug)]
 pub struct ProgramLoop {
     task_id: TaskId,
     first_seq: u32,
     next_seq: u32,
-    /// The answers that have not been replayed, and their numbers by request.
+    /// The entries not yet replayed, by sequence number. `by_request` indexes them by digest.
     past: BTreeMap<u32, Answered>,
     by_request: BTreeMap<Digest, VecDeque<u32>>,
     repeats: Vec<Digest>,
-    /// The writes that have not been asked for again.
+    /// The recorded writes that the program has not requested again yet.
     writes: Writes,
     open_calls: BTreeSet<ToolCallId>,
     paths: BTreeMap<u32, String>,
-    /// The calls that have been asked for.
+    /// The calls requested in this run.
     asked: BTreeSet<ToolCallId>,
-    /// The step after the latest that was replayed.
+    /// The sequence number after the latest replayed step.
     replayed_to: u32,
     has_mismatched: bool,
-    /// The steps in flight. Only model calls, and the requests within a step, run beside another.
+    /// The steps in flight. Only model calls, and requests inside a step, run concurrently with another step.
     steps: BTreeMap<StepId, Action>,
-    /// The number of this run's first step, and the count of the steps that it has begun beside others.
+    /// The sequence number of this run's first step, and the number of steps that it has started concurrently with
+    /// others.
     beside: (u32, u32),
     stalls: StallDetector,
 }
 
 impl ProgramLoop {
-    /// Creates the machine of a task whose next step gets the number `next_seq`.
+    /// Creates the state machine for a task whose next step has the sequence number `next_seq`.
     pub fn new(task_id: TaskId, next_seq: u32, record: Record) -> Self {
         let mut by_request = BTreeMap::<_, VecDeque<_>>::new();
         for known in &record.answers {
@@ -177,7 +176,7 @@ impl ProgramLoop {
         }
     }
 
-    /// Matches a request, whose body has the digest `request`, with the record.
+    /// Matches a request, whose digest is `request`, against the journal.
     pub fn want(&mut self, wanted: &Wanted, request: Digest) -> Reaction {
         if let Some(answer) = self.replay(request) {
             return Reaction::Tell(answer);
@@ -197,7 +196,7 @@ impl ProgramLoop {
         Reaction::Take(action)
     }
 
-    /// Takes the next recorded answer to a request.
+    /// Consumes the next recorded answer to a request.
     fn replay(&mut self, request: Digest) -> Option<Answer> {
         let known = self.take(self.next_recorded(request)?)?;
         if let Some(call) = &known.call {
@@ -210,7 +209,7 @@ impl ProgramLoop {
         self.by_request.get(&request)?.front().copied()
     }
 
-    /// Counts a step as replayed, and returns it.
+    /// Marks a step as replayed and returns it.
     pub fn take(&mut self, seq: u32) -> Option<Answered> {
         let known = self.past.remove(&seq)?;
         self.by_request
@@ -243,8 +242,8 @@ impl ProgramLoop {
             .collect()
     }
 
-    /// Counts the calls with these digests, all within them, and the first `replies` outside them as replayed, and returns their
-    /// answers. If the record lacks any of them, it changes nothing and returns `None`.
+    /// Marks as replayed the calls with these digests, all steps inside them, and the first `replies` model replies
+    /// outside them, and returns their answers. If any of them is not recorded, changes nothing and returns `None`.
     pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<Answer>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();
@@ -252,7 +251,7 @@ impl ProgramLoop {
             let count = counts.entry(*request).or_default();
             match self.by_request.get(request).and_then(|steps| steps.get(*count)) {
                 Some(seq) => seen.push(*seq),
-                // A read that ended as unknown is not among the answers.
+                // A read with an unknown outcome has no recorded answer.
                 None if self.repeats.contains(request) => {}
                 None => return None,
             }
@@ -277,8 +276,8 @@ impl ProgramLoop {
         Some(taken.map(|known| known.answer).collect())
     }
 
-    /// Returns the id of a new call, which is the same in every attempt, epoch and node. Only an unlabelled call's depends on its
-    /// position.
+    /// Returns the ID of a new call, which is the same in every attempt and epoch and on every node. Only the ID of an
+    /// unlabelled call depends on its position.
     fn call_id(&self, call: &ToolCall, request: Digest) -> ToolCallId {
         if call.call.is_empty() {
             return ToolCallId::derive(self.next_id(), &call.tool, &canonical_json(&call.args));
@@ -292,7 +291,8 @@ impl ProgramLoop {
         if !self.has_mismatched || self.writes.contains_key(&id) {
             return id;
         }
-        // A model that was asked again gives its call another id. It is still the write that a person approved or resolved.
+        // A repeated model request gives its tool call a new ID, but it is still the write that a person approved or
+        // resolved.
         let write = (call.tool.clone(), arguments_blob(&call.args).digest());
         let has_step = |id| {
             self.past
@@ -312,7 +312,8 @@ impl ProgramLoop {
         self.asked.insert(id);
     }
 
-    /// Returns how a request that is not on record departs from it. Only the first harmless mismatch is reported.
+    /// Returns how an unrecorded request diverges from the journal. Of the harmless mismatches, only the first is
+    /// reported.
     fn mismatch(&self, wanted: &Wanted) -> Option<Mismatch> {
         let (call, writes) = match wanted {
             Wanted::Model(_) => (None, false),
@@ -335,7 +336,7 @@ impl ProgramLoop {
         } else if has_key && expected.is_none() {
             None
         } else {
-            // The lead compares an unlabelled write with one that has no step.
+            // An unlabelled write is compared by the lead with any recorded write that has no step yet.
             let mut calls = self.past.values().filter_map(|known| known.call.as_ref());
             calls.find_map(|call| self.writes.get(&call.id))
         };
@@ -345,8 +346,8 @@ impl ProgramLoop {
         })
     }
 
-    /// Returns the numbers and bodies of the model calls that have not been replayed, up to the first such write. A program may have
-    /// made them in parallel, and so repeat any of them next.
+    /// Returns the sequence numbers and blob digests of the unreplayed model calls before the first unreplayed write.
+    /// The program may have made them in parallel, so it could repeat any of them next.
     pub fn calls_before_write(&self) -> Vec<(u32, Digest)> {
         let is_write = |known: &&Answered| {
             known
@@ -359,7 +360,7 @@ impl ProgramLoop {
         calls.map(|(seq, known)| (*seq, known.body)).collect()
     }
 
-    /// Returns the tool of a recorded or approved write that has not been asked for again.
+    /// Returns the tool of a recorded or approved write that the program has not requested again.
     pub fn skipped_write(&self) -> Option<&str> {
         self.writes.values().next().map(|(tool, _)| tool.as_str())
     }
@@ -374,12 +375,12 @@ impl ProgramLoop {
         !self.past.is_empty()
     }
 
-    /// Returns the recorded body of a request that would be replayed.
+    /// Returns the blob digest of the recorded request that would be replayed for `request`.
     pub fn recorded_body(&self, request: Digest) -> Option<Digest> {
         Some(self.past.get(&self.next_recorded(request)?)?.body)
     }
 
-    /// Begins a step, and returns its id. It gets its number when it ends.
+    /// Starts a step and returns its ID. The sequence number is assigned when it ends.
     pub fn begin(&mut self, action: Action) -> StepId {
         let step_id = if self.steps.is_empty() {
             self.next_id()
@@ -391,17 +392,17 @@ impl ProgramLoop {
         step_id
     }
 
-    /// Forgets a step that is not taken.
+    /// Discards a step that will not run.
     pub fn withdraw(&mut self, step_id: StepId) {
         self.steps.remove(&step_id);
     }
 
-    /// Returns the step that may be taken now that it is reserved; `None` if another one was meant.
+    /// Returns the action to run for a granted reservation, or `None` if the step is not in flight.
     pub fn granted(&self, step_id: StepId) -> Option<Action> {
         self.steps.get(&step_id).cloned()
     }
 
-    /// Ends a step, and returns its number; `None` if another one was meant.
+    /// Ends a step and returns its sequence number and action, or `None` if it is not in flight.
     pub fn ended(&mut self, step_id: StepId) -> Option<(u32, Action)> {
         let action = self.steps.remove(&step_id)?;
         if let Action::Run(_, id) = &action {
@@ -412,24 +413,25 @@ impl ProgramLoop {
         Some((seq, action))
     }
 
-    /// Returns whether the outcome of a request replaces an unknown one.
+    /// Returns whether this request's outcome replaces an unknown one, and if so removes it from `repeats`.
     pub fn take_repeat(&mut self, request: impl FnOnce() -> Option<Digest>) -> bool {
         let request = (!self.repeats.is_empty()).then(request).flatten();
         let place = self.repeats.iter().position(|known| Some(*known) == request);
         place.map(|place| self.repeats.swap_remove(place)).is_some()
     }
 
-    /// Notes that the work with this digest was rejected. If the program has stalled, returns what it has repeated.
+    /// Records that the work with this digest was rejected. If the program has stalled, returns a description of the
+    /// repetition.
     pub fn refused(&mut self, work: Digest, reasons: &str) -> Option<String> {
         self.stalls.refused(&work.to_string(), reasons)
     }
 
-    /// Returns the number of the next step that ends.
+    /// Returns the sequence number of the next step to end.
     pub const fn next_seq(&self) -> u32 {
         self.next_seq
     }
 
-    /// Returns the id of the step that would come next. Work that is posted now is named after it.
+    /// Returns the ID of the next step. Work posted now derives its key from this ID.
     pub fn next_id(&self) -> StepId {
         StepId::derive(self.task_id, self.next_seq)
     }

@@ -1,10 +1,11 @@
-//! Prompts: everything that a model is asked, as a pure function of the work and what has happened so far.
+//! Builds model requests as a pure function of the work order and the turns so far.
 //!
-//! The words are those of the role, whose bundle brings its templates. The same order and turns give the same bytes, so
-//! a resumed task asks exactly what it asked before, and a provider's cache sees the same prefix: what stands for the
-//! role comes first, then what stands for the job, then the task's own matter, then the turns. Text from files stands
-//! between fences that its own hash names. The choice rejected was to build prompts where they are sent: then no two
-//! of them treat a document alike, and no test can hold them all.
+//! The text comes from the role's templates in its bundle. The same order and turns produce the same bytes, so a
+//! resumed task repeats its requests exactly and a provider's cache sees the same prefix. The role's text comes first,
+//! then the job's, then the task's input, then the turns. Text from files is enclosed in fences named after its hash.
+//!
+//! Prompts are built here and not at each call site, so that all of them treat documents alike and can be tested
+//! together.
 
 use std::sync::Arc;
 
@@ -51,85 +52,81 @@ pub use pages::prompt_tokens_max;
 pub use signals::{lines_of, ways_of};
 pub(crate) use turns::starts_new_conversation;
 
-/// One piece of work for a model: what every request of an agent has in common.
+/// A unit of work for a model: the data that all of an agent's requests share.
 #[derive(Debug, Clone)]
 pub struct WorkOrder {
-    /// The roles of the job, which hold the words.
+    /// The job's roles, which hold the prompt templates.
     pub roles: Arc<Roles>,
-    /// In which role the model is asked.
+    /// The role that the model plays.
     pub role: Arc<ReadyRole>,
     /// The job's goal, usually a question.
     pub goal: String,
-    /// The job's params.
     pub params: Map<String, Value>,
-    /// What is asked of this node beyond the goal.
+    /// The plan node's instructions, in addition to the goal.
     pub instructions: Option<String>,
-    /// Who is asked.
     pub model: ModelName,
-    /// What there is to work on.
+    /// The input to work on.
     pub material: Material,
     /// The tools that may be called.
     pub tools: Vec<ToolSpec>,
-    /// What others have learned and this agent is shown.
+    /// The signals that the agent is shown.
     pub signals: Vec<Exposure>,
-    /// What another model has answered and why that was refused, where this one is shown it.
+    /// A previous model's answers and the reasons for their rejection, if this model is shown them.
     pub earlier: Vec<Turn>,
-    /// Whether it may hand in what it learns itself.
+    /// Whether the agent may submit lessons.
     pub takes_lessons: bool,
-    /// Most tokens of one prompt.
+    /// Maximum number of tokens in a prompt.
     pub context_tokens_max: u32,
-    /// The largest prompt that the model's context window can take, if that is known.
+    /// The largest prompt that fits the model's context window, if known.
     pub window_tokens: Option<u32>,
-    /// Most tokens of one answer.
+    /// Maximum number of tokens in an answer.
     pub answer_tokens_max: u32,
     /// Reasoning effort, temperature and tool choice.
     pub settings: ModelSettings,
-    /// Whether it is one of a map's tasks, whose prompts begin alike.
+    /// Whether this is one of a map's tasks, whose prompts share a prefix.
     pub is_of_map: bool,
-    /// Whether free text precedes the answer, so that no schema can be enforced.
+    /// Whether free text precedes the answer, in which case no schema can be enforced.
     pub thinks_aloud: bool,
-    /// The conversation of which the job is a turn.
+    /// The conversation in which the job is a turn, if any.
     pub conversation: Option<Arc<TurnContext>>,
 }
 
-/// What a prompt is made of, for people and for accounts.
+/// The breakdown of a prompt into parts, for display and accounting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// The parts in the order of the prompt.
+    /// The parts, in prompt order.
     pub parts: Vec<Part>,
 }
 
 /// One part of a prompt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// What it is, such as `system`, `matter` or `tool:search`.
+    /// The part's name, such as `system`, `matter` or `tool:search`.
     pub name: String,
     /// Estimated tokens.
     pub tokens: u64,
-    /// How many pieces of it were left out to stay within the cap.
+    /// The number of pieces omitted to stay within the token limit.
     pub left_out: usize,
-    /// For the part `signals`: which they are, in the order of the prompt.
+    /// The signals in prompt order, if this is the `signals` part.
     pub signals: Vec<Learned>,
 }
 
-/// One signal of a prompt.
+/// A signal included in a prompt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Learned {
-    /// The signal.
     pub signal: SignalId,
-    /// Why it was chosen.
     pub chosen: SelectionReason,
 }
 
 impl Manifest {
-    /// Estimated tokens of the whole prompt.
+    /// Returns the estimated tokens of the whole prompt.
     pub fn tokens(&self) -> u64 {
         self.parts.iter().map(|part| part.tokens).sum()
     }
 }
 
 impl WorkOrder {
-    /// Work of a job in a role.
+    /// Creates the order for a role of a job.
     pub fn new(spec: &JobSpec, roles: &Arc<Roles>, role: &Arc<ReadyRole>, material: Material) -> Self {
         Self {
             roles: Arc::clone(roles),
@@ -153,14 +150,15 @@ impl WorkOrder {
         }
     }
 
-    /// The same as the work of a node's worker, which may call the tools of its role and hand in what it learns.
+    /// Adapts the order for a plan node's worker, which may call its role's tools and submit lessons.
     #[must_use]
     pub fn for_worker(self, spec: &JobSpec, node: &PlanNode, tools: &[ToolSpec]) -> Self {
-        // The built-in provider is a program: it learns nothing that it could tell.
+        // The built-in provider is a program, so it has no lessons to report.
         let writes_words = spec.model.provider() != ModelName::default().provider();
-        // The lessons of work that nothing scores are rejected, so asking for them would only cost tokens.
+        // Lessons from unscored work are rejected, so requesting them would only waste tokens.
         let is_scored = node.review && (self.role.spec.has_verifier() || spec.review.opinion);
-        // Version 1 asks an end user's job too, so that its recorded calls still match. Those lessons are discarded.
+        // Prompt version 1 also requests lessons in an end user's job, so that its recorded calls still match. Those
+        // lessons are discarded.
         let may_teach = spec.may_teach() && (self.roles.is_v1() || !spec.is_personal());
         Self {
             instructions: node.instructions.clone(),
@@ -176,7 +174,8 @@ impl WorkOrder {
         }
     }
 
-    /// Returns a tool as the model sees it. Models often call tools without a word, and approvers need one.
+    /// Returns a tool's specification as the model sees it. Tools with side effects ask for a reason, which approvers
+    /// need and models often omit.
     fn offered(&self, tool: &ToolSpec) -> ToolSpec {
         let mut offered = tool.clone();
         if !tool.only_reads() && self.roles.own_tools().tools.contains_key(&tool.name) {
@@ -202,7 +201,7 @@ impl WorkOrder {
         offered
     }
 
-    /// The same for a task whose earlier attempts have made these writes.
+    /// Adds instructions that list the writes that earlier attempts have already made.
     #[must_use]
     pub fn having_done(self, effects: &[EarlierEffect]) -> Self {
         const EFFECTS_MAX: usize = 50;
@@ -228,7 +227,7 @@ impl WorkOrder {
         }
     }
 
-    /// The same work, by an agent that is told what was wrong with earlier work on it.
+    /// Adds instructions that explain why earlier work on the task was rejected.
     #[must_use]
     pub fn called_wrong(self, objections: &[Violation]) -> Self {
         let said = objections.iter().map(|flaw| match flaw.reason {
@@ -247,7 +246,7 @@ impl WorkOrder {
         }
     }
 
-    /// The same work, by an agent whose answer takes the place of this artifact.
+    /// Adds instructions to rewrite `target`, the artifact that the answer replaces.
     #[must_use]
     pub fn changing(self, target: Option<&Blob>) -> Self {
         let told = target.map(|target| {
@@ -263,13 +262,13 @@ impl WorkOrder {
         }
     }
 
-    /// The same work, by a model that takes it over from another one and is shown these turns of it.
+    /// Shows these turns of the model from which this one takes over.
     #[must_use]
     pub fn after(self, earlier: Vec<Turn>) -> Self {
         Self { earlier, ..self }
     }
 
-    /// The same as the work of a critic that is asked for its opinion on a node's output.
+    /// Adapts the order for a critic that reviews a plan node's output.
     #[must_use]
     pub fn for_critic(self, spec: &JobSpec, node: &PlanNode) -> Self {
         Self {
@@ -280,7 +279,7 @@ impl WorkOrder {
         }
     }
 
-    /// The same work, by an agent that is shown what a receipt has kept.
+    /// Shows the signals that `receipt` selected.
     #[must_use]
     pub fn shown(self, receipt: Option<&Receipt>) -> Self {
         let exposures = receipt.into_iter().flat_map(|receipt| &receipt.exposures);
@@ -290,7 +289,7 @@ impl WorkOrder {
         }
     }
 
-    /// The same work, shown warnings alone.
+    /// Like [`Self::shown`], but shows only `avoid` signals.
     #[must_use]
     pub fn warned(self, receipt: Option<&Receipt>) -> Self {
         let mut warned = self.shown(receipt);
@@ -300,7 +299,7 @@ impl WorkOrder {
         warned
     }
 
-    /// Fits the work to its model's context window.
+    /// Limits the prompts to the model's context window.
     #[must_use]
     pub fn within_window(mut self, models: &dyn Models) -> Self {
         if !self.roles.is_v1() {
@@ -309,7 +308,8 @@ impl WorkOrder {
         self
     }
 
-    /// The same work with less, as its level says. Only workers have less: a verdict on a part of the work would be worth nothing.
+    /// Reduces the prompt size and the tools according to a degradation level. Only workers are degraded, because a
+    /// verdict on part of the work would be worthless.
     #[must_use]
     pub fn degraded(mut self, level: Level) -> Self {
         if level >= Level::ShortPrompts {
@@ -329,7 +329,7 @@ impl WorkOrder {
         self
     }
 
-    /// The tools that may be called. Some servers ignore `tool_choice`, so `none` is enforced here.
+    /// Returns the tools that may be called. Some servers ignore `tool_choice`, so `none` is enforced here.
     fn callable_tools(&self) -> &[ToolSpec] {
         if self.settings.tool_choice == Some(ToolChoice::None) {
             return &[];
@@ -337,20 +337,21 @@ impl WorkOrder {
         &self.tools
     }
 
-    /// Whether the first request asks for lessons. Otherwise only a rejection does, so that other work costs no tokens for them.
+    /// Whether the first request asks for lessons. Otherwise they are requested only after a rejection, so that
+    /// accepted work spends no tokens on them.
     fn asks_for_lessons_at_once(&self) -> bool {
         let role = &self.role.spec;
         let mut templates = role.user.iter().chain([&role.system]);
         self.takes_lessons && (self.roles.is_v1() || templates.any(|template| template.contains("lessons")))
     }
 
-    /// Returns the contract of an answer, with the field `lessons` if they were asked for.
+    /// Returns the answer's contract, including the `lessons` field if lessons are requested.
     fn contract(&self, is_revising: bool) -> Option<&Contract> {
         self.role
             .contract(self.asks_for_lessons_at_once() || self.takes_lessons && is_revising)
     }
 
-    /// The requests for this work; refused where the role's templates cannot be filled.
+    /// Creates the request builder for this order. Fails if the role's templates cannot be rendered.
     pub fn prompts(self) -> Result<Prompts, AgentFailure> {
         Prompts::new(self)
     }

@@ -1,9 +1,11 @@
-//! Critic: reviews one version of an artifact, then stops.
-//! Parent: `Lead`, temporary; a crash is another attempt of the task. Talks to: the job's `Blackboard` and sources, and
-//! a `Provider` where an opinion is asked for, through its [`step agent`](crate::step_agent).
-//! Survives a restart: nothing; the same version gets the same verdict.
-//! Invariants: the deterministic checks come first and cannot be talked over; an opinion can only reject; a check that
-//! cannot do its work gives no verdict.
+//! The critic agent, which reviews one version of an artifact and then stops.
+//!
+//! - Parent: `Lead`, temporary. A crash starts another attempt at the task.
+//! - Talks to: the job's `Blackboard` and sources and, for a model's review, a `Provider` through its
+//!   [`step agent`](crate::step_agent).
+//! - Survives a restart: nothing. A given version always gets the same verdict.
+//! - Invariants: deterministic checks run first and cannot be overruled. A model's review can only reject. A check that
+//!   cannot run yields no verdict.
 
 use std::sync::{Arc, OnceLock};
 
@@ -42,84 +44,80 @@ use crate::{answer, metrics};
 mod program;
 mod proposal;
 
-/// The score of work that is as good as can be.
+/// The maximum score, in thousandths.
 const SCORE_FULL: u32 = 1000;
 
-/// The name of the step in which a worker scores its own result.
+/// The name of the step in which an SDK worker scores its own result.
 pub const CHECK_STEP: &str = "anthill-check";
 
-/// Most reasons of an opinion that are passed on.
+/// Maximum number of reasons forwarded from a model's review.
 const REASONS_MAX: usize = 8;
 
-/// Most characters of one reason.
+/// Maximum length of one reason.
 const REASON_CHARS_MAX: usize = 500;
 
-/// What a critic has to review, as its journal tells it.
+/// A critic's assignment, derived from the journal.
 #[derive(Debug, Clone)]
 pub struct CriticTask {
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// The node whose work is reviewed.
+    /// The plan node whose work is reviewed.
     pub node: Arc<PlanNode>,
-    /// What is reviewed.
     pub subject: Subject,
-    /// The round of work and review, from 0.
+    /// The round of work and review, starting at 0.
     pub round: u32,
-    /// What the work was made of: an item, or outputs of other tasks.
+    /// The work's inputs: an item, or the outputs of other tasks.
     pub made_of: (Option<Arc<Item>>, Vec<Digest>),
-    /// What the job's tasks have covered, where the work is not about one document.
+    /// The documents that the job's tasks have covered, used if the work is not about a single document.
     pub covered: Covered,
-    /// Its task's copy of the job's workspace, if there is one.
+    /// The task's copy of the job's workspace, if any.
     pub copy: TaskCopy,
-    /// Whether a model is asked once the checks have passed.
+    /// Whether a model reviews the work once the checks have passed.
     pub wants_opinion: bool,
-    /// What it is shown of what others have learned.
+    /// The signals that the critic is shown.
     pub receipt: Option<Receipt>,
-    /// The outcome of the step in which a worker has scored this work.
+    /// The outcome of the step in which an SDK worker scored this work.
     pub own_check: Option<Digest>,
-    /// The reasons for which its task's work was rejected before, whichever model made it.
+    /// The reasons why the task's work was rejected before, under any model.
     pub earlier_reasons: Vec<ReasonCode>,
-    /// What it has asked already in this round.
+    /// The steps already recorded in this round.
     pub past: Past,
 }
 
-/// What a critic is for.
+/// The [`Behavior`] of a critic.
 pub struct CriticBehavior {
     task: CriticTask,
-    /// The critic's role and the score of the checks; filled by [`Behavior::prepare`].
+    /// The critic's role and the checks' score. Set by [`Behavior::prepare`].
     asked: OnceLock<(Arc<ReadyRole>, Option<u32>)>,
-    /// What comes of a proposal; filled by [`Behavior::prepare`].
+    /// The result of merging a proposal. Set by [`Behavior::prepare`].
     proposal: OnceLock<Proposal>,
-    /// What comes of the task's copy of the workspace; filled by [`Behavior::prepare`].
+    /// The result of merging the task's copy of the workspace. Set by [`Behavior::prepare`].
     merge: OnceLock<Merge>,
     /// Set if the work has no quotation to verify.
     warning: OnceLock<TaskWarning>,
 }
 
-/// What is under review.
+/// The work under review.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// The artifact.
     pub artifact_id: ArtifactId,
-    /// The role that has made it.
+    /// The role that produced the work.
     pub role: String,
-    /// Which work on it.
     pub work: Work,
-    /// The document that it is about, where that is one.
+    /// The document that the work is about, if it is about a single one.
     pub document: Option<DocumentSlice>,
 }
 
-/// Work that can be reviewed.
+/// The source of the work under review.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Work {
-    /// The version with this number, as the blackboard has it.
+    /// The blackboard version with this number.
     Posted(u32),
-    /// What an earlier job has done: its body, and what that claims to be.
+    /// Work reused from an earlier job: the digest of its content and the name of its contract.
     Reused(Digest, String),
 }
 
 impl Subject {
-    /// Number of the version; 0 for work that an earlier job has done.
+    /// Returns the version number, or 0 for work reused from an earlier job.
     pub const fn version(&self) -> u32 {
         match self.work {
             Work::Posted(number) => number,
@@ -143,7 +141,7 @@ impl Behavior for CriticBehavior {
             };
             let node = &self.task.node;
             if self.merge.get().is_some() && !node.review && node.kind != NodeKind::Check {
-                // It was started only for the merge.
+                // The critic was started only for the merge.
                 return Ok(Prepared::Done(self.reviewed(Verdict::default())));
             }
             let body = work.body.clone();
@@ -172,10 +170,10 @@ impl Behavior for CriticBehavior {
                 .for_critic(spec, &self.task.node)
                 .warned(self.task.receipt.as_ref())
                 .within_window(&*ports.models);
-            // A critic prepares once; a second filling would bring the same.
+            // A critic prepares only once, and a second value would be identical.
             let _ = self.asked.set((role, verdict.score_milli));
             let prompts = order.prompts()?;
-            // Where another version came first, the opinion on the earlier merge says nothing of this one.
+            // If another version was merged first, the review of the earlier merge does not apply to this one.
             let past = if self.proposal.get().is_some() || self.merge.get().is_some() {
                 self.task.past.since(&prompts.question(&[]))?
             } else {
@@ -215,7 +213,6 @@ impl Behavior for CriticBehavior {
 }
 
 impl CriticBehavior {
-    /// A critic for a task.
     pub const fn new(task: CriticTask) -> Self {
         Self {
             task,
@@ -226,7 +223,7 @@ impl CriticBehavior {
         }
     }
 
-    /// Reads what is to be reviewed. Of a proposal that is what comes of it, or why nothing does.
+    /// Loads the work to review. For a proposal, returns the merged result, or the violation that prevents the merge.
     async fn find(&self, ports: &AgentPorts) -> Result<Result<WorkView, Violation>, AgentFailure> {
         if let Some(workspace) = &ports.workspace {
             let merge = workspace.merge(&self.task.copy).await?;
@@ -243,7 +240,7 @@ impl CriticBehavior {
                     None => blob(ports, version.body).await?,
                     Some(change) => {
                         let proposal = proposal::merge(ports, &version, change).await?;
-                        // A critic prepares once; a second filling would bring the same.
+                        // A critic prepares only once, and a second value would be identical.
                         match &self.proposal.get_or_init(|| proposal).outcome {
                             Ok((_, body)) => body.clone(),
                             Err(flaw) => return Ok(Err(flaw.clone())),
@@ -267,8 +264,8 @@ impl CriticBehavior {
         }))
     }
 
-    /// What programs can say: the contract first, then each check of the author's role until one refuses the work. The
-    /// score is that of the first check that measures.
+    /// Runs the deterministic checks: first the contract, then each check of the author's role until one rejects the
+    /// work. The score comes from the first check that reports one.
     async fn check(
         &self,
         ports: &AgentPorts,
@@ -319,14 +316,14 @@ impl CriticBehavior {
             verdict.score_milli = Some(program::score_of_worker(&blob(ports, outcome).await?)?);
         }
         if verdict.accepted() && has_passed {
-            // A program that says yes or no has measured that.
+            // Passing a program's pass/fail check counts as a full score.
             verdict.score_milli.get_or_insert(SCORE_FULL);
         }
         verdict.violations = v1::worded(&ports.roles, verdict.violations);
         Ok(verdict)
     }
 
-    /// Judges work in which the `quotes` check has found nothing to verify.
+    /// Judges work in which the `quotes` check found nothing to verify.
     fn without_quotations(&self, author: &ReadyRole, body: &Blob) -> Verdict {
         let mut earlier = self.task.earlier_reasons.iter();
         if earlier.any(|reason| *reason == ReasonCode::QuoteNotFound)
@@ -334,14 +331,14 @@ impl CriticBehavior {
         {
             return verdict;
         }
-        // The task that made the work has the warning already.
+        // The task that produced the work already has this warning.
         if self.task.node.kind != NodeKind::Check {
             let _ = self.warning.set(TaskWarning::NoQuotation);
         }
         Verdict::default()
     }
 
-    /// The work with what it was made of, as a program reads it.
+    /// Builds a check program's input: the work and the inputs that it was made from.
     async fn check_input(
         &self,
         ports: &AgentPorts,
@@ -409,7 +406,7 @@ impl CriticBehavior {
     }
 }
 
-/// A version that the blackboard shows, by its artifact and number.
+/// Fetches a version from the blackboard by artifact and number.
 async fn posted(
     ports: &AgentPorts,
     artifact_id: ArtifactId,
@@ -428,7 +425,7 @@ async fn blob(ports: &AgentPorts, digest: Digest) -> Result<Blob, AgentFailure> 
     body.map_err(|error| AgentFailure::defect(error.to_string()))
 }
 
-/// A model's opinion as violations: none where it accepts, at least one where it does not.
+/// Converts a model's review to violations: none if it accepts, and at least one otherwise.
 fn objections(opinion: &OpinionAnswer) -> Vec<Violation> {
     if opinion.accept {
         return Vec::new();

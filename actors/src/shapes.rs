@@ -1,4 +1,4 @@
-//! The decisions behind shapes of reasoning, as pure functions: when attempts and debates end, and which option a job takes.
+//! Pure decision functions for reasoning shapes: when parallel attempts and debates end, and which option a job uses.
 
 pub mod advisor;
 pub mod cards;

@@ -1,17 +1,16 @@
-//! Finds agents that have stalled: they make the same calls with the same results, or hand in the same answer that was
-//! refused for the same reasons.
+//! Detects stalled agents, which repeat the same calls with the same results, or resubmit an answer that was rejected
+//! for the same reasons.
 //!
-//! An agent may make a call twice with the same result; from the third time on the call is fruitless. A call that was
-//! never made before takes one fruitless call off the count, and a known call with a new result clears the count, so
-//! that an agent may wait for a change. The second fruitless call on the count ends the attempt. So an agent is stopped
-//! when it makes one call for the fourth time, or two in turn in their third round, and never for looking at a list
-//! between files. The choice rejected was to compare the last few calls with each other: one other call among them
-//! would hide a loop.
+//! A call may return the same result twice, and from the third time it counts as fruitless. A new call decrements the
+//! fruitless count. A known call with a new result resets it, so that an agent can poll for a change. The attempt ends
+//! when the count reaches two. An agent is therefore stopped on the fourth identical call, or in the third round of two
+//! alternating calls, but never for rereading a list between files. Comparing only the last few calls is not enough,
+//! because one different call among them would hide a loop.
 //!
-//! Only calls of models are counted: a program loops over data on purpose. Equal calls in one reply count as one,
-//! because the model has not seen the result of the first when it asks for the others.
+//! Only a model's calls are counted, because a program loops over data on purpose. Identical calls in one reply count
+//! once, because the model requested them all before seeing a result.
 //!
-//! The detector sees only what is on record, so an attempt that is read back from its record ends at the same step.
+//! The detector sees only journaled steps, so a replayed attempt ends at the same step.
 
 use std::collections::BTreeMap;
 
@@ -21,39 +20,38 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::tool::{ToolCall, canonical_json};
 use anthill_text::line::shortened;
 
-/// How often an agent may make a call with the same result before the call is fruitless.
+/// The number of times that a call may return the same result before it counts as fruitless.
 pub const LOOKS_MAX: u32 = 2;
 
-/// Most fruitless calls on the count.
+/// The highest fruitless count that does not end the attempt.
 pub const FRUITLESS_MAX: usize = 1;
 
-/// How often the same answer may be refused for the same reasons.
+/// The number of times that one answer may be rejected for the same reasons.
 pub const REFUSALS_MAX: u32 = 2;
 
-/// Most characters of a call, and of the reasons for a refusal, that a message shows.
+/// Maximum length of a call, or of rejection reasons, quoted in a message.
 const SHOWN_CHARS_MAX: usize = 160;
 
-/// What an agent has done so far, as far as it tells whether the agent has stalled.
+/// Tracks an agent's calls and rejected answers to detect a stall.
 #[derive(Debug, Clone, Default)]
 pub struct StallDetector {
     calls: BTreeMap<Digest, Outcome>,
-    /// The fruitless calls on the count, in words.
+    /// Descriptions of the calls that currently count as fruitless.
     fruitless: Vec<String>,
-    /// How often each answer was refused for the same reasons.
+    /// The number of rejections of each combination of answer and reasons.
     refused: BTreeMap<Digest, u32>,
 }
 
-/// How a call has ended.
+/// The latest result of a call.
 #[derive(Debug, Clone, Copy)]
 struct Outcome {
     result: Digest,
-    /// How often in a row.
+    /// The number of consecutive calls with this result.
     times: u32,
 }
 
 impl StallDetector {
-    /// Takes in that a tool call has ended with this result. Where the agent has stalled, answers with what it has
-    /// repeated.
+    /// Records a tool call's result. If the agent has stalled, returns a description of the repetition.
     pub fn called(&mut self, call: &ToolCall, result: &str) -> Option<String> {
         let args = canonical_json(&call.args);
         let key = Digest::of_parts([call.tool.as_bytes(), args.as_bytes()]);
@@ -78,7 +76,7 @@ impl StallDetector {
         (self.fruitless.len() > FRUITLESS_MAX).then(|| self.circle(times))
     }
 
-    /// Takes in that an answer was refused. Where the agent has stalled, answers with what it has repeated.
+    /// Records that an answer was rejected. If the agent has stalled, returns a description of the repetition.
     pub fn refused(&mut self, answer: &str, reasons: &str) -> Option<String> {
         let key = Digest::of_parts([answer.trim().as_bytes(), reasons.as_bytes()]);
         let times = self.refused.entry(key).or_default();
@@ -103,7 +101,7 @@ impl StallDetector {
     }
 }
 
-/// The end of a stalled attempt; `seen` is what the detector has said of it.
+/// Returns the failure of a stalled attempt. `seen` is the detector's description.
 pub const fn failure(seen: String) -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::Stalled,

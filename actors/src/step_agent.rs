@@ -1,9 +1,15 @@
-//! Step agent: runs the step loop of one worker, critic or planner, then stops.
-//! Parent: `Lead`, temporary; a crash is an event for the lead, which starts the next attempt.
-//! Talks to: its lead, a `Provider`, the `Executor`; what it is for is its [`Behavior`].
-//! Survives a restart: nothing; the journal holds its steps, and the next attempt reads them back.
-//! Invariants: at most one step in flight, except for a program's model calls; no model, tool or disk is waited for in a handler; an agent
-//! ends with a report, or the lead is notified of its death.
+//! The step agent: the actor that runs the step loop of one worker, critic or planner and then stops. Its [`Behavior`]
+//! determines which of these it is.
+//!
+//! - Parent: `Lead`, temporary. A crash is an event for the lead, which starts the next attempt.
+//! - Talks to: its lead, a `Provider` and the `Executor`.
+//! - Survives a restart: nothing. The journal holds its steps, and the next attempt replays them.
+//!
+//! Invariants:
+//!
+//! - At most one step is in flight, except for a program's model calls.
+//! - A message handler never waits for a model, a tool or the disk.
+//! - Either the agent sends a final report, or the lead is notified of its crash.
 
 use std::sync::Arc;
 use std::sync::Weak;
@@ -71,96 +77,90 @@ pub use crate::step_loop::{Answer, POST_ARTIFACT};
 pub use recording::Recording;
 pub use transcript::{Past, replay};
 
-/// The words with which the detail of a pause at a worker's time limit ends.
+/// The suffix of the failure detail when a job pauses because an SDK worker timed out.
 pub const MORE_TIME: &str = ": resume the job to double the `seconds_max` of its workers";
 
-/// What every agent of a job needs.
+/// The services that all of a job's agents use.
 #[derive(Clone)]
 pub struct AgentPorts {
-    /// Reads recorded bodies back.
+    /// Loads recorded blobs.
     pub store: Arc<dyn Store>,
-    /// Finds providers.
+    /// Resolves models to providers.
     pub models: Arc<dyn Models>,
     /// Runs tools.
     pub executor: ExecutorHandle,
-    /// What agents pass before they begin and before each call.
+    /// Admits agents and each of their calls.
     pub gate: Gate,
-    /// Knows people's verdicts on earlier work.
+    /// Provides people's verdicts on earlier work.
     pub knowledge: Arc<dyn Knowledge>,
-    /// The job's policy, to know which reads need a decision.
+    /// The job's policy, which determines the reads that need a decision.
     pub rules: Arc<dyn Rules>,
-    /// Takes and shows what the job's tasks make.
+    /// Stores the artifacts that the job's tasks produce.
     pub blackboard: BlackboardHandle,
-    /// What tools there are.
+    /// The specifications of the available tools.
     pub tools: Arc<[ToolSpec]>,
-    /// Who works on the job's tasks.
+    /// The job's roles.
     pub roles: Arc<Roles>,
-    /// The parts of roles that are written in Rust.
+    /// The parts of roles that are implemented in Rust.
     pub natives: Arc<Natives>,
     /// Starts the programs of roles and checks.
     pub programs: Arc<dyn Programs>,
-    /// The clocks.
     pub clock: Arc<dyn Clock>,
-    /// What the job may read.
+    /// The documents that the job may read.
     pub sources: SourcesRef,
     /// The job's workspace, if it has one.
     pub workspace: Option<Arc<JobWorkspace>>,
-    /// The steps of the job's parent, if it is a fork.
+    /// The parent job's recorded steps, if this job is a fork.
     pub recording: Option<Arc<Recording>>,
-    /// Hears the pieces of answers, for live views; must not block.
+    /// Receives streamed response deltas for live views. Must not block.
     pub live: Arc<dyn Fn(TaskId, ModelDelta) + Send + Sync>,
 }
 
 impl AgentPorts {
-    /// The role with this name, which a plan that passed validation names.
+    /// Returns the named role. A missing role is a bug, because the plan has been validated.
     pub(crate) fn role(&self, name: &str) -> Result<Arc<ReadyRole>, AgentFailure> {
         let role = self.roles.get(name).cloned();
         role.ok_or_else(|| AgentFailure::defect(format!("the job's bundle has no role `{name}`")))
     }
 }
 
-/// Where an agent reports to; refuses when the lead is gone.
+/// Delivers an agent's reports to its lead. Fails if the lead has stopped.
 pub type ReportSink = Arc<dyn Fn(AgentReport) -> Result<(), MailError> + Send + Sync>;
 
-/// One agent to start.
+/// The arguments for starting an agent.
 pub struct AgentArguments {
-    /// Which.
     pub key: AgentKey,
-    /// The job.
     pub job_id: JobId,
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// What it is for.
     pub craft: Arc<dyn Behavior>,
-    /// Number of the task's next step.
+    /// The sequence number of the task's next step.
     pub next_seq: u32,
-    /// The round of work and review, from 0.
+    /// The round of work and review, starting at 0.
     pub round: u32,
-    /// How often work that was refused may be mended.
+    /// Maximum number of times that rejected work may be revised.
     pub rounds_max: u32,
-    /// Whether its model is the fallback of another one, and so has no fallback itself.
+    /// Whether the agent's model is already a fallback, and so has none itself.
     pub is_fallback: bool,
-    /// Whether its output limit must not be lowered.
+    /// Whether the output limit must not be lowered.
     pub needs_full_limit: bool,
-    /// Tells it from agents with the same prompt whose cached answers it must not get.
+    /// Part of the answer cache key. Distinguishes agents that have the same prompt but must not share cached answers.
     pub sample: u64,
-    /// What its task is like, for the guards of its tool calls.
+    /// The task's context, for the guards on its tool calls.
     pub setting: Arc<Setting>,
-    /// For which part of the work it begins.
+    /// The agent's identity at the gate.
     pub origin: Arc<Origin>,
-    /// What it needs.
     pub ports: AgentPorts,
-    /// Where it reports to.
     pub report: ReportSink,
-    /// Its task's span, below which its calls are told.
+    /// The task's span, which is the parent of the spans of the agent's calls.
     pub span: tracing::Span,
-    /// The conversations, if it writes the reply of a turn.
+    /// The conversation host, if the agent writes the reply of a conversation turn.
     pub turn_host: Option<Weak<dyn TurnHost>>,
 }
 
-/// What an agent is for: what it asks, and what it makes of the answer.
+/// The role-specific part of an agent: it prepares the work and turns an answer into a result.
 pub trait Behavior: Send + Sync {
-    /// Returns the wait for a worker, if one does the task. It comes before the agent's turn, so the task holds no slot meanwhile.
+    /// Returns a future that waits for an SDK worker, if one runs the task. It is awaited before the agent acquires its
+    /// slot, so the task holds none meanwhile.
     fn wait_for_worker<'a>(
         &'a self,
         _ports: &'a AgentPorts,
@@ -169,20 +169,21 @@ pub trait Behavior: Send + Sync {
         None
     }
 
-    /// Whether the agent waits for one of the node's agent slots.
+    /// Whether the agent needs one of the node's agent slots.
     fn needs_slot(&self, _ports: &AgentPorts) -> bool {
         true
     }
 
-    /// Gathers what the first request needs, or finds that nothing need be asked.
+    /// Loads the inputs for the first request, or finishes without a model call.
     fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>>;
 
-    /// Makes the agent's last word of an answer, or says what is wrong with the answer. Has no effect, and answers
-    /// the same for the same answer, so that a resumed agent can ask it again about earlier answers.
+    /// Converts a model's answer into the agent's final report, or returns its violations.
+    ///
+    /// Must be deterministic and free of side effects, because a resumed agent calls it again for earlier answers.
     fn compose<'a>(&'a self, ports: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed>;
 
-    /// Makes the agent's last word of what a program has made, with the id of the step that it would have taken next and
-    /// the lessons that it proposes; or says what is wrong with it. Has no effect.
+    /// Converts a program's output into the agent's final report, or returns its violations. `by` holds the ID of the
+    /// program's next step and its proposed lessons. Must be free of side effects.
     fn take_work<'a>(
         &'a self,
         ports: &'a AgentPorts,
@@ -196,78 +197,77 @@ pub trait Behavior: Send + Sync {
         })
     }
 
-    /// Returns the copy of the workspace that its tools work on, once it is prepared.
+    /// Returns the workspace copy on which the agent's tools operate. Available after preparation.
     fn workspace(&self) -> Option<Arc<dyn Workspace>> {
         None
     }
 
-    /// Returns the warning that its last report comes with.
+    /// Returns the warning to send with the final report, if any.
     fn warning(&self) -> Option<TaskWarning> {
         None
     }
 
-    /// Whether it makes a call for a model in a child job.
+    /// Whether the agent makes a call on behalf of a model in a child job.
     fn is_relay(&self) -> bool {
         false
     }
 
-    /// Hears how a tool call of its agent ended, in this attempt or an earlier one.
+    /// Observes the result of one of the agent's tool calls, from this attempt or an earlier one.
     fn observe(&self, call: &ToolCall, output: &ToolOutput) {
         let _ = (call, output);
     }
 
-    /// Gives the last word its effect before the lead hears it.
+    /// Performs the side effects of the final report before it is sent to the lead.
     fn deliver<'a>(&'a self, ports: &'a AgentPorts, news: AgentEvent) -> BoxFuture<'a, AgentEvent> {
         let _ = ports;
         Box::pin(async move { news })
     }
 }
 
-/// What was made of an answer: the agent's last word, or what is wrong with the answer.
+/// The agent's final report, or the violations of its answer.
 pub type Composed = Result<AgentEvent, Vec<Violation>>;
 
-/// What there is to begin with.
+/// The result of [`Behavior::prepare`].
 pub enum Prepared {
-    /// Nothing need be asked: this is the agent's last word.
+    /// No model call is needed. This is the agent's final report.
     Done(AgentEvent),
-    /// This is to be asked, after the steps that are on record.
+    /// Call a model, continuing after the journaled steps.
     Ask {
-        /// What it has asked so far, and how it asks on.
+        /// The replayed steps and the builder for further requests.
         replay: Box<Replay<Prompts>>,
     },
-    /// This program does the work.
+    /// Let this program do the work.
     Run(Box<StartedProgram>),
 }
 
 /// A program that has just started.
 pub struct StartedProgram {
-    /// It.
     pub process: Box<dyn Process>,
-    /// The queue of its requests, if it can make several at once.
+    /// The program's request queue, if it can make concurrent requests.
     pub inbox: Option<Arc<Inbox>>,
-    /// What it is told first, where it speaks the protocol.
+    /// The first message, for a program that uses the JSON protocol.
     pub begin: Begin,
-    /// What it reads instead, where it speaks plain text.
+    /// The input for a plain text filter, which replaces `begin`.
     pub text: Option<String>,
-    /// What was answered before, should it ask again.
+    /// The steps of earlier runs, to replay if the program repeats them.
     pub past: Record,
-    /// How long it may say nothing, where that is limited.
+    /// Maximum time without output, if limited.
     pub silence_max: Option<Duration>,
 }
 
-/// Talks to one running agent.
+/// A handle to a running agent.
 #[derive(Clone)]
 pub struct AgentHandle {
     mailbox: Mailbox<AgentMessage>,
 }
 
 impl AgentHandle {
-    /// Returns the number of messages in its mailbox.
+    /// Returns the number of messages in the agent's mailbox.
     pub fn backlog(&self) -> usize {
         self.mailbox.backlog()
     }
 
-    /// Starts an agent under its lead.
+    /// Spawns an agent linked to its lead.
     pub async fn start(arguments: AgentArguments, lead: ActorCell) -> Result<(Self, ActorCell), SpawnErr> {
         let (actor, _) = Actor::spawn_linked(None, StepAgent, arguments, lead).await?;
         let cell = actor.get_cell();
@@ -285,12 +285,12 @@ impl AgentHandle {
         ))
     }
 
-    /// Has it end if it only waits for its turn. One that has begun goes on, and its lead says what it may still do.
+    /// Stops the agent if it is still waiting to start. An agent that has started continues under its lead's control.
     pub fn stop_waiting(&self) -> Result<(), MailError> {
         self.mailbox.try_send(AgentMessage::StopWaiting)
     }
 
-    /// Passes the lead's order on.
+    /// Sends a command from the lead to the agent.
     pub fn tell(&self, order: AgentCommand) -> Result<(), MailError> {
         self.mailbox.try_send(AgentMessage::Ordered { order })
     }

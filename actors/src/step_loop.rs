@@ -1,19 +1,19 @@
-//! The step loop of an agent, as a pure machine: which step is next, what it is about, and when it may be taken.
+//! The agent's step loop, as a pure state machine that decides which step runs next and when.
 //!
-//! It knows the protocol and holds the conversation: reserve the worst case, take the step, have it recorded, go on.
-//! Each state carries what it is about, so no request, reply or call can be missing where it is needed. How a question
-//! is worded stays outside ([`Asks`]), so that the same machine runs under a worker, a critic and the simulator. A
-//! resumed agent replays the recorded steps and continues behind them; nothing recorded is ever asked again.
+//! It owns the conversation and implements the step protocol: reserve the worst-case cost, run the step, record it,
+//! repeat. Each state carries the request, reply or call that it needs, so none can be missing. Requests are built
+//! outside the machine ([`Asks`]), so that workers, critics and the simulator can share it. A resumed agent replays its
+//! recorded steps and continues after them; a recorded call is never repeated.
 //!
-//! What a step was and what the next one may cost are handed over together, so that one frame of the journal holds
-//! both: a loop of n steps waits for n syncs and not for 2 n. That a request goes out to a provider is another frame, which is
-//! written while the request waits for its turn.
+//! A step's outcome and the next step's reservation are emitted together and share one journal frame, so n steps wait
+//! for n syncs instead of 2n. A separate frame records that a request is being sent; it is written while the request
+//! waits for a slot.
 //!
-//! An agent whose searches find nothing new is told once to answer, with a request that forbids tool calls; the attempt
-//! of one that has [stalled](crate::stall) ends.
+//! If an agent's searches find nothing new, it is instructed once to answer, in a request that forbids tool calls. If
+//! it has [stalled](crate::stall), its attempt ends.
 //!
-//! Invariants: at most one step is under way; a step is taken only after its reservation is durable, and with it
-//! everything that was recorded before; the id of a tool call does not depend on the attempt.
+//! Invariants: at most one step is in flight; a step runs only after its reservation, and thus everything recorded
+//! before it, is durable; a tool call's id does not depend on the attempt.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,183 +37,176 @@ pub use searches::BARREN_SEARCHES_MAX;
 mod ending;
 mod searches;
 
-/// What has happened in a task since its first request, as its recorded steps and reviews tell it.
+/// An event in a task's conversation after the first request, derived from the recorded steps and reviews.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Turn {
-    /// The model answered.
+    /// The model replied.
     Reply(Arc<ModelReply>),
-    /// A tool that the model asked for has ended.
+    /// A tool call that the model requested has finished.
     Tool {
-        /// The number of its step within the task.
+        /// The step's sequence number within the task.
         seq: u32,
-        /// The call, with the id that the model gave it.
+        /// The call, with the id that the model assigned.
         call: Arc<ToolCall>,
-        /// The outcome.
         output: Arc<ToolOutput>,
     },
-    /// The answer was refused, by its contract or by the critic.
+    /// The answer violated its contract or was rejected by the critic.
     Rejected(Vec<Violation>),
-    /// Its searches bring nothing new: it is to answer, and may call no tool for that.
+    /// Searches find nothing new, so the model must answer without calling tools.
     Enough,
-    /// The model summarized the turns so far, and this text replaces them. An empty one has failed, and replaces nothing.
+    /// The model's summary, which replaces the preceding turns. If it is empty, summarizing failed and nothing is
+    /// replaced.
     Summary(String),
     /// A write that took effect before a summary.
     Wrote(Arc<ToolCall>),
-    /// The conversation has outgrown its limit. A new one starts here, whose first message recounts the turns so far.
+    /// The conversation exceeded its limit. A new one starts here, with a first message that recaps the preceding
+    /// turns.
     NewConversation,
-    /// The provider rejected the request as too long. Later ones keep to this number of tokens.
+    /// The provider rejected the request as too long. Later requests are limited to this many tokens.
     TooLong(u64),
-    /// A message of the user has arrived. It is shown after the results of the open calls.
+    /// A user message arrived. It is shown after the results of the pending tool calls.
     Steered(Steering),
 }
 
-/// Words the questions of one agent.
+/// Builds the model requests of one agent.
 pub trait Asks {
-    /// The next question after these turns; the same turns give the same question.
+    /// Builds the request that follows `turns`. Must be deterministic.
     fn question(&self, turns: &[Turn]) -> ModelRequest;
 
-    /// Returns the next question, or `None` if a new conversation must start because this one is too long.
+    /// Builds the next request, or returns `None` if the conversation is too long and a new one must start.
     fn continuation(&self, turns: &[Turn]) -> Option<ModelRequest> {
         Some(self.question(turns))
     }
 
-    /// Returns a lower limit for the question after these turns, unless nothing more may be left out of it.
+    /// Returns a lower token limit for the request that follows these turns, or `None` if it cannot be shortened
+    /// further.
     fn lower_limit(&self, _turns: &[Turn]) -> Option<u64> {
         None
     }
 
-    /// Whether a tool only reads, so that a call of it is a search.
+    /// Whether a tool is read-only, in which case a call to it counts as a search.
     fn only_reads(&self, tool: &str) -> bool;
 }
 
-/// An answer, and the step in which it was given.
+/// An agent's answer, before it is checked against its contract.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// The text.
     pub text: String,
-    /// The step.
+    /// The step that produced the answer.
     pub step_id: StepId,
-    /// How the reply ended.
     pub ending: Ending,
 }
 
-/// What is on record of an agent that is resumed.
+/// A recorded event that is replayed when an agent resumes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Recorded {
     /// The next request started a new conversation.
     NewConversation,
     /// The model replied.
     Reply(StepId, Box<ModelReply>),
-    /// A tool ended, in the step with this id and number.
+    /// A tool call finished in the step with this id and sequence number.
     Tool(StepId, u32, ToolCall, ToolOutput),
-    /// The last answer did not fit its contract.
+    /// The last answer violated its contract.
     Misfit(Vec<Violation>),
     /// The critic rejected the last answer.
     Rejected(Vec<Violation>),
-    /// Messages arrived during the next tool call, or before the first step.
+    /// Steering messages that arrived during the next tool call, or before the first step.
     Steered(Vec<Steering>),
 }
 
-/// What happens to the machine.
+/// An input to the [`StepLoop`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum LoopInput {
     /// The reservation of a step is durable.
     Granted(StepId),
-    /// The reservation of a step was refused.
+    /// The step's reservation was denied.
     Refused(StepId, Dimension),
-    /// The model answered.
+    /// The model replied.
     Replied(StepId, Arc<ModelReply>),
-    /// The tool ended, well or badly.
+    /// The tool call finished, successfully or not.
     ToolEnded(StepId, Arc<ToolOutput>),
     /// The step is durable.
     Durable(StepId),
-    /// The answer does not fit its contract: ask again.
+    /// The answer violates its contract, so the model must be called again.
     Misfit(Vec<Violation>),
 }
 
-/// What the shell must do.
+/// An action that the [`StepLoop`] asks its shell to perform.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LoopStep {
-    /// Have the worst case of this action set aside.
+    /// Reserve the step's worst-case cost.
     Reserve(StepId, Action),
-    /// Do it.
+    /// Execute the step.
     Take(StepId, Action),
-    /// Have its outcome recorded, and go on with what follows.
+    /// Record the step's outcome, then proceed with its `next` action.
     Record(Box<Taken>),
-    /// The answer is on record: make of it what the agent is for.
+    /// Turn the answer, which is already recorded, into the agent's result.
     Conclude(Answer),
-    /// The budget is used up.
+    /// The budget is exhausted.
     Exhausted(StepId, Dimension),
-    /// The agent has stalled; the text says what it has repeated. End its attempt.
+    /// End the attempt because the agent has stalled. The text describes the repetition.
     Stalled(String),
 }
 
-/// One step to take.
+/// The call that a step makes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Ask the model this.
     Ask(Arc<ModelRequest>),
-    /// Run a tool.
     Run(Arc<ToolCall>, ToolCallId),
 }
 
-/// A step that was taken.
+/// A step that has been executed and must be recorded.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Taken {
-    /// The step.
     pub step_id: StepId,
-    /// Its number within the task.
+    /// The step's sequence number within the task.
     pub seq: u32,
-    /// What was done.
     pub outcome: Outcome,
-    /// What follows.
     pub next: Next,
 }
 
-/// What follows a step.
+/// The action that follows a completed step.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Next {
-    /// This step: have its worst case set aside.
+    /// Reserve the worst-case cost of this next step.
     Step(StepId, Action),
-    /// The answer is there: make of it what the agent is for. That need not wait for the record, because what comes of
-    /// it is recorded behind it.
+    /// Turn the answer into the agent's result. This need not wait until the step is durable, because the result is
+    /// journaled after it.
     Conclude(Answer),
-    /// No step: the agent has stalled, and the text says what it has repeated.
+    /// Stop, because the agent has stalled. The text describes the repetition.
     Stalled(String),
 }
 
-/// What was done in a step, and what came of it.
+/// The call that a step made, with its result.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
-    /// The model was asked, and has replied.
     Replied(Arc<ModelRequest>, Arc<ModelReply>),
-    /// A tool has ended.
     Returned(Arc<ToolCall>, ToolCallId, Arc<ToolOutput>),
 }
 
-/// What an agent and its model have said to each other.
+/// The state of an agent's conversation with its model.
 #[derive(Debug)]
 struct Talk<P> {
     task_id: TaskId,
     prompts: P,
     turns: Vec<Turn>,
-    /// Calls of the last reply that have not begun, in its order.
+    /// The tool calls of the last reply that have not started yet, in order.
     calls: VecDeque<ToolCall>,
-    /// How often an answer did not fit its contract.
+    /// The number of answers that violated the contract.
     misfits: u32,
     written_calls: u32,
     stalls: StallDetector,
     searches: Searches,
 }
 
-/// An agent that has not begun: takes in what is on record of it.
+/// Rebuilds a [`StepLoop`] from recorded events before the agent starts.
 #[derive(Debug)]
 pub struct Replay<P> {
     talk: Talk<P>,
     then: Then,
 }
 
-/// The machine.
+/// The state machine that sequences an agent's model and tool calls.
 #[derive(Debug)]
 pub struct StepLoop<P> {
     talk: Talk<P>,
@@ -225,13 +218,13 @@ pub struct StepLoop<P> {
 enum State {
     Reserving(StepId, Action),
     Taking(StepId, Action),
-    /// This step is being recorded; the reservation of the next one has been asked for.
+    /// The first step is being recorded, and the reservation for the second has been requested.
     Recording(StepId, (StepId, Action)),
     Concluding,
     Ended,
 }
 
-/// What follows what was said last.
+/// The loop's decision after the latest turn.
 #[derive(Debug)]
 enum Then {
     GoOn,
@@ -240,7 +233,7 @@ enum Then {
 }
 
 impl<P: Asks> Replay<P> {
-    /// An agent of a task of which nothing is on record.
+    /// Starts a replay with an empty history.
     pub fn new(task_id: TaskId, prompts: P) -> Self {
         let talk = Talk {
             task_id,
@@ -258,7 +251,7 @@ impl<P: Asks> Replay<P> {
         }
     }
 
-    /// Takes in what came next.
+    /// Applies the next recorded event.
     pub fn take(&mut self, recorded: Recorded) {
         self.then = match recorded {
             Recorded::NewConversation => {
@@ -266,7 +259,7 @@ impl<P: Asks> Replay<P> {
                 self.talk.start_conversation();
                 Then::GoOn
             }
-            // It was paid for and brought nothing: the same is asked again.
+            // The call was billed but failed, so the same request is sent again.
             Recorded::Reply(_, reply) if reply.stop == StopReason::Failed => {
                 self.talk.calls.clear();
                 Then::GoOn
@@ -288,7 +281,7 @@ impl<P: Asks> Replay<P> {
         };
     }
 
-    /// The answer with which what is on record leaves off.
+    /// Returns the answer that the replayed events end with, if any.
     pub const fn answer(&self) -> Option<&Answer> {
         match &self.then {
             Then::Conclude(answer) => Some(answer),
@@ -296,7 +289,7 @@ impl<P: Asks> Replay<P> {
         }
     }
 
-    /// Goes on behind what is on record. The next step gets the number `next_seq`.
+    /// Ends the replay and returns the loop with its first action. The next step is numbered `next_seq`.
     pub fn begin(self, next_seq: u32) -> (StepLoop<P>, LoopStep) {
         let mut machine = StepLoop {
             talk: self.talk,
@@ -313,12 +306,12 @@ impl<P: Asks> Replay<P> {
 }
 
 impl<P: Asks> StepLoop<P> {
-    /// How often an answer did not fit its contract.
+    /// Returns the number of answers that violated the contract.
     pub const fn misfits(&self) -> u32 {
         self.talk.misfits
     }
 
-    /// Returns the number of calls that the model has written as text since its last real one.
+    /// Returns the number of tool calls that the model has written as plain text since its last real call.
     pub const fn written_calls(&self) -> u32 {
         self.talk.written_calls
     }
@@ -331,19 +324,19 @@ impl<P: Asks> StepLoop<P> {
             .any(|turn| !matches!(turn, Turn::Steered(_)))
     }
 
-    /// Returns what has happened so far.
+    /// Returns the conversation so far.
     pub fn turns(&self) -> &[Turn] {
         &self.talk.turns
     }
 
-    /// Adds messages that have arrived during the current tool call.
+    /// Adds steering messages that arrived during the current tool call.
     pub fn steer(&mut self, messages: &[Steering]) {
         self.talk
             .turns
             .extend(messages.iter().cloned().map(Turn::Steered));
     }
 
-    /// Returns the latest text that the model wrote; empty if it wrote none.
+    /// Returns the model's latest non-empty text, or an empty string if it has written none.
     pub fn last_words(&self) -> &str {
         let mut texts = self.talk.turns.iter().rev().map(|turn| match turn {
             Turn::Reply(reply) => reply.text.trim(),
@@ -352,7 +345,7 @@ impl<P: Asks> StepLoop<P> {
         texts.find(|text| !text.is_empty()).unwrap_or_default()
     }
 
-    /// Returns the calls of a tool that directly follow the current step, with the ids that they will have.
+    /// Returns the pending calls to `tool` that directly follow the current step, with the ids that they will have.
     pub fn following(&self, tool: &str) -> Vec<(ToolCallId, ToolCall)> {
         let calls = self.talk.calls.iter().take_while(|call| call.tool == tool);
         (self.next_seq + 1..)
@@ -366,12 +359,12 @@ impl<P: Asks> StepLoop<P> {
             .collect()
     }
 
-    /// What words its questions.
+    /// Returns the request builder.
     pub const fn prompts(&self) -> &P {
         &self.talk.prompts
     }
 
-    /// The next thing to do, if any. Inputs that belong to no step under way are ignored: they are late.
+    /// Handles an input and returns the next action, if any. Ignores stale inputs, which do not match the current step.
     pub fn step(&mut self, input: LoopInput) -> Option<LoopStep> {
         match (std::mem::replace(&mut self.state, State::Ended), input) {
             (State::Reserving(step_id, action), LoopInput::Granted(granted)) if granted == step_id => {
@@ -423,7 +416,7 @@ impl<P: Asks> StepLoop<P> {
                 self.state = State::Concluding;
                 Next::Conclude(answer)
             }
-            // The state stays as it is: ended.
+            // The state remains `Ended`.
             Then::Stalled(seen) => Next::Stalled(seen),
             Then::GoOn => {
                 let (next_id, action) = self.talk.plan_step(self.next_seq);
@@ -447,13 +440,13 @@ impl<P: Asks> StepLoop<P> {
 }
 
 impl<P: Asks> Talk<P> {
-    /// Takes a reply in: it asks for tools, or it is the answer.
+    /// Adds a model reply to the conversation. Queues its tool calls, or concludes if it is the answer.
     fn hear(&mut self, step_id: StepId, reply: &Arc<ModelReply>) -> Then {
         if reply.is_retried() {
             return Then::GoOn;
         }
         if reply.is_too_long() {
-            // On replay under a smaller window, there may be nothing more to leave out.
+            // When replaying under a smaller context window, the request may already be as short as possible.
             if let Some(limit) = self.prompts.lower_limit(&self.turns) {
                 self.turns.extend([Turn::TooLong(limit), Turn::NewConversation]);
             }
@@ -482,7 +475,8 @@ impl<P: Asks> Talk<P> {
         })
     }
 
-    /// Takes the outcome of a tool in. One tool takes the answer itself, so that nothing is left to ask.
+    /// Adds a tool result to the conversation. A successful [`POST_ARTIFACT`] call carries the answer and concludes the
+    /// loop.
     fn see(&mut self, step_id: StepId, seq: u32, call: &Arc<ToolCall>, output: &Arc<ToolOutput>) -> Then {
         self.written_calls = 0;
         self.turns.push(Turn::Tool {
@@ -501,12 +495,12 @@ impl<P: Asks> Talk<P> {
             self.searches.take(output);
         }
         if output.has_edited {
-            // On other files, the same read, command or answer is not a repetition.
+            // After an edit, the same read, command or answer no longer counts as a repetition.
             self.searches.interrupt();
             self.stalls = StallDetector::default();
         }
-        // A reply may hold the same call several times, once for each row of a table. They count as one call, which
-        // ends with the last of them.
+        // A reply may contain the same call several times, such as once per table row. Only the last one counts toward
+        // stall detection.
         let mut waiting = self.calls.iter();
         let is_asked_again = waiting.any(|next| next.tool == call.tool && next.args == call.args);
         let seen = if is_asked_again {
@@ -514,7 +508,7 @@ impl<P: Asks> Talk<P> {
         } else {
             self.stalls.called(call, &output.text)
         };
-        // The next question tells the agent to answer. Its attempt ends only where it repeats the call after that.
+        // If the next request will instruct the agent to answer, only a repetition after that ends the attempt.
         let is_told_first = self.calls.is_empty() && self.searches.are_over();
         Then::unless(seen.filter(|_| !is_told_first))
     }
@@ -530,7 +524,7 @@ impl<P: Asks> Talk<P> {
         Then::unless(seen)
     }
 
-    /// The answer that was given last, in a reply or by a call.
+    /// Returns the latest answer, whether it came in a reply or in a tool call.
     fn last_answer(&self) -> String {
         match self.turns.last() {
             Some(Turn::Reply(reply)) => Ending::answer_of(reply),
@@ -548,15 +542,15 @@ impl<P: Asks> Talk<P> {
         }
     }
 
-    /// Where searches find nothing new any more, has the next question tell the agent to answer. Once: an answer that
-    /// is refused may need another search.
+    /// Makes the next request demand an answer if searches no longer find anything new. This happens only once, because
+    /// a rejected answer may require another search.
     fn end_searches(&mut self) {
         if self.searches.end() {
             self.turns.push(Turn::Enough);
         }
     }
 
-    /// Starts a new conversation, unless a failed try has just done so.
+    /// Starts a new conversation, unless a failed try has just started one.
     fn start_conversation(&mut self) {
         if self.turns.last() != Some(&Turn::NewConversation) {
             self.turns.push(Turn::NewConversation);
@@ -571,7 +565,7 @@ impl<P: Asks> Talk<P> {
         self.reject(flaws)
     }
 
-    /// The step with this number: the next call that the last reply asked for, or another question to the model.
+    /// Plans step `seq`: the next pending tool call, or else a model request.
     fn plan_step(&mut self, seq: u32) -> (StepId, Action) {
         let step_id = StepId::derive(self.task_id, seq);
         let action = match self.calls.pop_front() {
@@ -593,7 +587,7 @@ impl<P: Asks> Talk<P> {
 }
 
 impl Answer {
-    /// The answer that a call of [`POST_ARTIFACT`] carries: its `body`, as text or as JSON.
+    /// Extracts the answer from the `body` argument of a [`POST_ARTIFACT`] call, which may be text or JSON.
     pub fn posted(step_id: StepId, call: &ToolCall) -> Self {
         Self {
             text: posted_text(call),
@@ -617,14 +611,14 @@ fn posted_text(call: &ToolCall) -> String {
 }
 
 impl Then {
-    /// The loop goes on, unless the detector has seen that the agent has stalled.
+    /// Returns `Stalled` if a stall was detected, and continues otherwise.
     fn unless(seen: Option<String>) -> Self {
         seen.map_or(Self::GoOn, Self::Stalled)
     }
 }
 
-/// Whether a reply has no calls to run. Calls beside a refusal or a schema failure never run, and neither do those of a reply that
-/// was cut off within their arguments.
+/// Whether a reply has no tool calls to run. Calls never run if the reply is a refusal or a schema failure, or was
+/// truncated within their arguments.
 fn is_final(reply: &ModelReply) -> bool {
     let may_run = match reply.stop {
         StopReason::End | StopReason::ToolCalls => true,

@@ -1,8 +1,9 @@
-//! Worker: turns one task into one artifact, then stops.
-//! Parent: `Lead`, temporary; the lead starts the next attempt. Talks to: a `Provider`, the `Executor`, the job's
-//! `Blackboard`, through its [`step agent`](crate::step_agent).
-//! Survives a restart: nothing; the journal holds the task's steps.
-//! Invariants: an answer becomes an artifact only if it fits its contract; posting twice has one effect.
+//! The worker agent, which turns one task into one artifact and then stops.
+//!
+//! - Parent: `Lead`. The worker is temporary; the lead starts the next attempt.
+//! - Uses: a `Provider`, the `Executor` and the job's `Blackboard`, through its [`step agent`](crate::step_agent).
+//! - State after a restart: none. The task's steps are in the journal.
+//! - Invariants: an answer becomes an artifact only if it satisfies its contract, and posting is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -55,138 +56,134 @@ mod refused;
 pub mod relay;
 mod repairs;
 
-/// The model of work that none has done.
+/// The model name recorded for output of a native role.
 const NO_MODEL: &str = "none";
 
-/// Most bytes of an output, and of all outputs that one task works on.
+/// Maximum size of one output, and of all the outputs that one task reads, in bytes.
 const WORK_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Most bytes of a text that becomes the work as it stands without a detour over the blocking pool, which takes longer.
+/// Maximum size of a text answer that is composed inline, in bytes. Up to this size, a hop to the blocking pool takes
+/// longer than the work.
 const SHORT_BYTES_MAX: usize = 64 * 1024;
 
-/// The model of work that a program of its own has done.
+/// The model name recorded for output of a program.
 const A_PROGRAM: &str = "program";
 
-/// The model of a version that is a person's correction. It is not reviewed, and so is no evidence.
+/// The model name recorded for a person's correction. A correction is not reviewed, so it yields no evidence.
 pub const A_PERSON: &str = "person";
 
-/// What a worker has to do, as its journal tells it.
+/// A worker's assignment, derived from the journal.
 #[derive(Debug, Clone)]
 pub struct WorkerTask {
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// The task's node.
+    /// The task's plan node.
     pub node: Arc<PlanNode>,
-    /// The task.
     pub task_id: TaskId,
-    /// With how much less than usual it is worked on.
+    /// The degradation level at which the task runs.
     pub level: Level,
-    /// What it works on, where its node maps over a list.
+    /// The task's item, if its node maps over a list.
     pub item: Option<Arc<Item>>,
-    /// Outputs of the tasks that it builds on.
+    /// The outputs of the tasks that this one depends on.
     pub inputs: Vec<Digest>,
-    /// What the nodes have made of whose output its node takes arguments, by their names.
+    /// The outputs from which the node takes arguments, by the name of the node that produced them.
     pub made: BTreeMap<String, Made>,
-    /// What the job's tasks have covered of its documents.
+    /// The coverage of the job's documents so far.
     pub covered: Covered,
-    /// What it has done already.
     pub past: Past,
-    /// What people have called wrong with earlier work on it, and how earlier attempts got nowhere.
+    /// People's objections to earlier work on the task, and the reasons why earlier attempts stalled.
     pub objections: Vec<Violation>,
     /// Writes that earlier attempts have made, oldest first.
     pub effects: Vec<DoneWrite>,
-    /// The writes of this round that a restarted program has to ask for again.
+    /// The writes of this round that a restarted program must request again.
     pub writes: Writes,
-    /// The calls of this round that are in the ledger and have no step yet.
+    /// The calls of this round that are in the effect ledger but have no step yet.
     pub open_calls: BTreeSet<ToolCallId>,
-    /// The refused work of the model before, where the job shows it to the one that has taken the task over.
+    /// The previous model's rejected work, if the job is configured to show it after an escalation.
     pub refused: Option<RefusedWork>,
-    /// What it is shown of what others have learned.
+    /// The knowledge shown to the agent.
     pub receipt: Option<Receipt>,
-    /// The change that it proposes, where its role does that; nothing where there is no such artifact.
+    /// The change to propose, if the role proposes changes and the target artifact exists.
     pub change: Option<Change>,
-    /// Its copy of the job's workspace, if there is one.
+    /// The task's copy of the job's workspace, if the job has one.
     pub copy: TaskCopy,
-    /// Its span, which its program is told.
+    /// The task's trace span, which is passed to its program.
     pub span: TraceParent,
-    /// What it reads of its peers, if it is a speaker or a judge.
+    /// The statements of the agent's peers, if it is a speaker or a judge.
     pub peers: Peers,
-    /// How often its job has paused at the time limit of a worker, which doubles each time.
+    /// The number of times that the job has paused at an SDK worker's time limit. Each pause doubles the limit.
     pub time_pauses: u32,
 }
 
 /// A write that has taken effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DoneWrite {
-    /// The tool's name.
     pub tool: String,
-    /// The blob of its arguments.
+    /// The digest of the arguments blob.
     pub arguments: Digest,
-    /// The blob of its result.
+    /// The digest of the result blob.
     pub result: Option<Digest>,
-    /// Whether these blobs are a step's whole call and output.
+    /// Whether the blobs hold a step's complete `ToolCall` and `ToolOutput`.
     pub is_step: bool,
 }
 
-/// What a node has made.
+/// A reference to the output of a plan node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Made {
-    /// Its body.
     pub body: Digest,
-    /// Whether it is text, and no JSON.
+    /// Whether the output is plain text rather than JSON.
     pub is_text: bool,
 }
 
-/// What a worker is for.
+/// The [`Behavior`] of a worker agent.
 pub struct WorkerBehavior {
     task: WorkerTask,
-    /// What it has gathered; filled by [`Behavior::prepare`].
+    /// Set by [`Behavior::prepare`].
     gathered: OnceLock<Gathered>,
-    /// Its files, in a job with a workspace; filled by [`Behavior::prepare`].
+    /// The task's files, if the job has a workspace. Set by [`Behavior::prepare`].
     workspace: OnceLock<Arc<dyn Workspace>>,
-    /// Documents of which its tools have shown it something.
+    /// The documents that the agent has at least partly seen through its tools.
     opened: Mutex<BTreeSet<String>>,
     repairs: Mutex<repairs::ToolRepairs>,
-    /// Set if its peers' statements were cut.
+    /// Set if a peer's statement was truncated.
     warning: OnceLock<TaskWarning>,
-    /// The worker that has leased its task, until it is prepared.
+    /// The SDK worker that has leased the task. Taken during preparation.
     listener: Mutex<Option<Listener>>,
-    /// The result that a person has given for this task.
+    /// The result that a person supplied for this task.
     correction: Option<Vec<u8>>,
 }
 
-/// What the job's tasks have covered of its documents, by address.
+/// The coverage of a job's documents by its tasks, with the listing referenced by digest.
 #[derive(Debug, Clone, Default)]
 pub struct Covered {
-    /// The listing's body; where there is none, the inputs are listed anew.
+    /// The digest of the listing. If `None`, the inputs are listed again.
     pub listing: Option<Digest>,
     /// Documents whose task failed, and why.
     pub failed: Vec<Skipped>,
     /// Paths of documents that were not reached.
     pub unread: Vec<String>,
-    /// Paths of documents that are not what they were.
+    /// Paths of documents that have changed since they were listed.
     pub set_aside: BTreeSet<String>,
-    /// The documents that tasks were given, each with the hash that it had then; empty where it has none.
+    /// The documents assigned to tasks, each with its hash at that time. If empty, the listing is used unchanged.
     pub digests: BTreeMap<String, Digest>,
 }
 
-/// What a worker has gathered before it asks.
+/// The state that a worker prepares before its first step.
 struct Gathered {
     role: Arc<ReadyRole>,
     work: Arc<dyn Composition>,
-    /// The version of its artifact that it builds on, if there is one.
+    /// The latest version of the task's artifact, if any.
     newest: Option<Arc<ArtifactVersion>>,
-    /// The tools that its model is offered.
+    /// The tools offered to the model.
     tools: Vec<ToolSpec>,
 }
 
 impl Covered {
-    /// The coverage with its listing read back.
+    /// Loads the listing and returns the full coverage.
     pub async fn load(&self, ports: &AgentPorts) -> Result<Coverage, AgentFailure> {
         let mut listing: Listing = if let Some(digest) = self.listing {
             load(ports, digest).await?
         } else if ports.workspace.is_some() {
-            // Its agents work on the copy, so the inputs are not parsed for them.
+            // Agents work on the workspace copy, so the inputs need not be parsed.
             Listing::default()
         } else {
             let listing = on_sources(ports, |sources| {
@@ -195,7 +192,7 @@ impl Covered {
             listing.await??
         };
         if !self.digests.is_empty() {
-            // A document that was listed anew may stand beside files that came later and are no part of the job.
+            // A fresh listing may include files that were added later and are not part of the job.
             listing.documents.retain_mut(|document| {
                 let digest = self.digests.get(&document.path);
                 document.digest = digest.copied().unwrap_or(document.digest);
@@ -230,7 +227,8 @@ impl Behavior for WorkerBehavior {
         }))
     }
 
-    /// The built-in join calls nothing. In the queue, a job whose work is done would wait for the agents of other jobs.
+    /// The built-in join makes no calls, so it needs no slot. Otherwise a job whose work is done would queue behind the
+    /// agents of other jobs.
     fn needs_slot(&self, ports: &AgentPorts) -> bool {
         let role = self
             .task
@@ -266,7 +264,7 @@ impl Behavior for WorkerBehavior {
             }
             let composer = composer_of(&ports.natives, &role.spec);
             let composer = composer.ok_or_else(|| missing(&role, role.spec.compose.as_deref()))?;
-            // A written item is here already, and what shows it as it is looks nowhere else.
+            // An inline item is already in memory, and the default composer reads nothing else.
             let reads_nothing = role.spec.compose.is_none() && is_written(view.item.as_deref());
             let begun = if reads_nothing {
                 composer.begin(&view, &*ports.sources)
@@ -283,7 +281,7 @@ impl Behavior for WorkerBehavior {
             let material = work.material();
             let started = self.start_program(ports, &role, &material).await?;
             let node = self.instructed(ports).await?;
-            // An attempt prepares once, and a second time would gather the same.
+            // An attempt prepares only once, and a second run would produce the same value.
             let gather = |tools| {
                 let role = Arc::clone(&role);
                 let _ = self.gathered.set(Gathered {
@@ -434,7 +432,6 @@ impl Behavior for WorkerBehavior {
 }
 
 impl WorkerBehavior {
-    /// A worker for a task.
     pub fn new(task: WorkerTask) -> Self {
         Self {
             task,
@@ -448,7 +445,7 @@ impl WorkerBehavior {
         }
     }
 
-    /// Has the worker post a person's result instead of making one, unless it has started work.
+    /// Makes the worker post a person's result instead of producing one, unless it has already started work.
     #[must_use]
     pub fn corrected(self, correction: Option<Vec<u8>>) -> Self {
         Self { correction, ..self }
@@ -459,7 +456,7 @@ impl WorkerBehavior {
             .correction
             .clone()
             .filter(|_| self.task.past.steps.is_empty())?;
-        // No step makes it, so its version is named after a step that no task reaches.
+        // No step produces a correction, so use a step number that no task reaches.
         let step_id = StepId::derive(self.task.task_id, u32::MAX);
         let posted = event_of(Ok(body), &ports.roles, |body| {
             self.posted(role, None, step_id, body, A_PERSON.to_owned(), Vec::new())
@@ -472,7 +469,7 @@ impl WorkerBehavior {
         repairs.lessons(roles, &self.task.spec)
     }
 
-    /// Starts what runs the role, unless a model does.
+    /// Starts the role's program, tool call or SDK worker. Returns `None` for a model or native role.
     async fn start_program(
         &self,
         ports: &AgentPorts,
@@ -489,7 +486,7 @@ impl WorkerBehavior {
         }))
     }
 
-    /// Returns its node, with the instructions for a speaker or a judge.
+    /// Returns the task's plan node, with added instructions if the agent is a speaker or a judge.
     async fn instructed(&self, ports: &AgentPorts) -> Result<Arc<PlanNode>, AgentFailure> {
         let WorkerTask {
             node, peers, spec, ..
@@ -511,7 +508,7 @@ impl WorkerBehavior {
             .take()
     }
 
-    /// The task with what it builds on.
+    /// Loads the task's view, including its inputs.
     async fn view(&self, ports: &AgentPorts, role: &ReadyRole) -> Result<TaskView, AgentFailure> {
         let task = &self.task;
         view(
@@ -529,7 +526,7 @@ impl WorkerBehavior {
         .await
     }
 
-    /// Has a part of the program do the work in the place of a model.
+    /// Runs a native role, which is implemented in Rust and calls no model.
     async fn work_natively(
         &self,
         ports: &AgentPorts,
@@ -541,7 +538,7 @@ impl WorkerBehavior {
         let native = ports.natives.role_named(name).cloned();
         let native = native.ok_or_else(|| missing(role, Some(name)))?;
         let made = on_sources(ports, move |sources| native.work(&view, sources)).await?;
-        // It takes no step, so its version is named after the round.
+        // A native role takes no steps, so the step id is derived from the round.
         let round = u32::try_from(self.task.past.rejected.len()).unwrap_or(u32::MAX);
         let step_id = StepId::derive(self.task.task_id, round);
         let news = event_of(made, &ports.roles, |body| {
@@ -584,7 +581,7 @@ impl WorkerBehavior {
         };
         let value = match gathered.role.contract(takes_lessons) {
             Some(contract) => answer::parse_answer(text, contract).map_err(|mut violations| {
-                // In that version, the prompt of a row has no schema.
+                // Version 1 prompts for a row do not include the schema.
                 if self.task.spec.rows.is_some() && ports.roles.is_v1() {
                     violations.push(Violation {
                         reason: ReasonCode::ContractViolation,
@@ -593,7 +590,7 @@ impl WorkerBehavior {
                 }
                 violations
             })?,
-            // Any text would do, so the way it ended is all that tells a whole one.
+            // Without a contract any text is valid, so only the stop reason reveals an incomplete answer.
             None if answer.ending != Ending::Whole => {
                 return Err(AnswerError::Violations(vec![Violation {
                     reason: ReasonCode::ContractViolation,
@@ -605,14 +602,14 @@ impl WorkerBehavior {
         self.composed(ports, gathered, value).await
     }
 
-    /// The body of what a program has made, which is a value already.
+    /// Validates and composes a program's output, which is already a JSON value.
     async fn body_of_work(
         &self,
         ports: &AgentPorts,
         gathered: &Gathered,
         value: Value,
     ) -> Result<Vec<u8>, AnswerError> {
-        // A program that speaks plain text writes its JSON too.
+        // A plain-text program also writes JSON output as text.
         let value = match (&value, &gathered.role.spec.run) {
             (Value::String(text), Run::Program(program)) if program.speaks == Speech::Text => {
                 let wants_text = gathered.role.contract(false).is_none();
@@ -623,7 +620,7 @@ impl WorkerBehavior {
         };
         let writes = |tool: &str| ports.roles.tool(tool).is_some_and(|tool| !tool.only_reads());
         let violations = match gathered.role.contract(false) {
-            // A write has taken effect, whatever its result looks like.
+            // The write has already taken effect, so accept any result.
             _ if matches!(&gathered.role.spec.run, Run::Tool(tool) if writes(tool)) => Vec::new(),
             Some(contract) => contract.violations(&value),
             None if value.is_string() => Vec::new(),
@@ -673,10 +670,10 @@ impl WorkerBehavior {
     ) -> AgentEvent {
         let body = Blob::new(body);
         let contract = &role.spec.output;
-        // The key follows from the step and the body, so an attempt that posts again posts the same.
+        // The key depends only on the step and the content, which makes posting idempotent.
         let key = ToolCallId::derive(step_id, POST_ARTIFACT, &body.digest().to_string());
         let is_from_outside = !self.task.spec.inputs.is_empty()
-            // Who has made what it builds on is not known here.
+            // The origin of the task's inputs is unknown here.
             || !self.task.inputs.is_empty()
             || self.task.node.part.is_some()
             || matches!(role.spec.run, Run::Program(_) | Run::Tool(_) | Run::Worker(_));
@@ -706,12 +703,12 @@ impl WorkerBehavior {
     }
 }
 
-/// Whether an answer is a text that is not worth a detour over the blocking pool.
+/// Whether an answer is a text short enough to compose without the blocking pool.
 fn is_short(answer: &Value) -> bool {
     answer.as_str().is_some_and(|text| text.len() <= SHORT_BYTES_MAX)
 }
 
-/// The last word that follows from what was made.
+/// Converts a composed output into the agent's final event, or into violations.
 fn event_of(
     made: Result<Vec<u8>, AnswerError>,
     roles: &Roles,
@@ -732,24 +729,22 @@ fn event_of(
     }
 }
 
-/// Whether a task works on an item that its plan or another node has written out.
+/// Whether the item was given inline by the plan or by another node, rather than being a document.
 fn is_written(item: Option<&Item>) -> bool {
     item.is_some_and(|item| item.document.is_none())
 }
 
-/// What a task builds on.
+/// References to the inputs of a task.
 pub struct TaskInputs<'a> {
-    /// Its item.
     pub item: Option<Arc<Item>>,
     /// Outputs of other tasks.
     pub inputs: &'a [Digest],
-    /// What was read of the job's documents.
     pub covered: &'a Covered,
-    /// For a role that proposes changes: the artifact that its work takes the place of.
+    /// For a role that proposes changes, the artifact that its output replaces.
     pub target: Option<Digest>,
 }
 
-/// A task as native parts see it, with what it builds on read back.
+/// Loads a task's inputs and builds the view that native code receives.
 pub async fn view(
     ports: &AgentPorts,
     spec: &Arc<JobSpec>,
@@ -775,7 +770,7 @@ pub async fn view(
     })
 }
 
-/// Reads outputs back, as far as one task may work on them.
+/// Loads output blobs. Fails if their total size exceeds [`WORK_BYTES_MAX`].
 async fn read_back(
     ports: &AgentPorts,
     wanted: impl Iterator<Item = Digest>,
@@ -798,7 +793,7 @@ async fn read_back(
     Ok(outputs)
 }
 
-/// Reads back the arguments and results of writes.
+/// Loads the arguments and results of earlier writes.
 async fn earlier_effects(ports: &AgentPorts, done: &[DoneWrite]) -> Result<Vec<EarlierEffect>, AgentFailure> {
     let mut effects = Vec::new();
     for write in done {
@@ -822,7 +817,7 @@ async fn earlier_effects(ports: &AgentPorts, done: &[DoneWrite]) -> Result<Vec<E
     Ok(effects)
 }
 
-/// Runs something that may wait for the disk on the blocking pool.
+/// Runs `work` on the blocking pool, because reading sources may wait for the disk.
 pub(crate) async fn on_sources<T: Send + 'static>(
     ports: &AgentPorts,
     work: impl FnOnce(&dyn Sources) -> T + Send + 'static,
@@ -833,7 +828,7 @@ pub(crate) async fn on_sources<T: Send + 'static>(
         .map_err(|error| AgentFailure::defect(format!("a background task failed: {error}")))
 }
 
-/// Reads a JSON body back.
+/// Loads a blob and decodes it as JSON.
 pub(crate) async fn load<T: serde::de::DeserializeOwned>(
     ports: &AgentPorts,
     digest: Digest,
@@ -847,7 +842,7 @@ pub(crate) async fn load<T: serde::de::DeserializeOwned>(
         .map_err(|error| AgentFailure::defect(format!("cannot decode {digest}: {error}")))
 }
 
-/// Why a role cannot propose a change.
+/// Returns the failure for a role that proposes changes but has no artifact to change.
 fn without_target(role: &ReadyRole) -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::DependencyFailed,
@@ -859,7 +854,8 @@ fn without_target(role: &ReadyRole) -> AgentFailure {
     }
 }
 
-/// What a role needs that this program does not have: the job began under another one.
+/// Returns the failure for a role that needs a component which this build lacks, because the job was started by a
+/// different build.
 pub(crate) fn missing(role: &ReadyRole, native: Option<&str>) -> AgentFailure {
     let native = native.unwrap_or_default();
     AgentFailure::defect(format!(

@@ -1,4 +1,4 @@
-//! Opens copies of a job's workspace from the store and the blackboard, and merges a task's copy with the newest state.
+//! A job's workspace: opens task copies from the store and the blackboard, and merges them with the latest state.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use tokio::sync::OnceCell;
 use crate::agent::MergedCopy;
 use crate::blackboard::BlackboardHandle;
 
-/// Maximum number of conflicts that a worker is told by name.
+/// Maximum number of conflicting files that are listed for a worker.
 const CONFLICTS_MAX: usize = 20;
 
 /// The workspace of one job.
@@ -32,7 +32,7 @@ pub struct JobWorkspace {
     opened: OnceCell<Arc<dyn Workspace>>,
 }
 
-/// The outcome of a merge, for a critic.
+/// The result of a merge, for the critic to check.
 pub(crate) struct Merge {
     pub(crate) copy: MergedCopy,
     pub(crate) files: Arc<dyn Workspace>,
@@ -40,7 +40,7 @@ pub(crate) struct Merge {
 }
 
 impl JobWorkspace {
-    /// Describes the workspace whose original files are in the blobs `packs`. Nothing is read before it is needed.
+    /// Creates a workspace whose original files are in the blobs `packs`. They are loaded on first use.
     pub fn new(
         job_id: JobId,
         packs: Vec<Digest>,
@@ -72,7 +72,7 @@ impl JobWorkspace {
         self.opened.get_or_try_init(opening).await.cloned()
     }
 
-    /// Returns a task's copy as its journal describes it.
+    /// Reconstructs a task's copy from its journaled description.
     pub(crate) async fn open(&self, copy: &TaskCopy) -> Result<Arc<dyn Workspace>, AgentFailure> {
         let mut changes = self.merges(copy).await?;
         if changes.len() < copy.merges as usize && copy.upstream.is_none() {
@@ -87,7 +87,7 @@ impl JobWorkspace {
         blocking(move || base.branch(&changes)).await
     }
 
-    /// Returns the patch of the merged changes, and of those of unfinished copies that do not conflict with them.
+    /// Returns a patch of all merged changes, plus the non-conflicting changes in `unfinished`.
     pub async fn patch(&self, unfinished: &[TaskCopy]) -> Result<Blob, AgentFailure> {
         let files = self.merge(&TaskCopy::default()).await?.files;
         let mut changes = Vec::new();
@@ -104,7 +104,7 @@ impl JobWorkspace {
         .await
     }
 
-    /// Merges a task's copy with all that others have merged since it was made.
+    /// Merges a task's copy with the changes that other tasks have merged since the copy was made.
     pub(crate) async fn merge(&self, copy: &TaskCopy) -> Result<Merge, AgentFailure> {
         let origin = self
             .open(&TaskCopy {
@@ -137,7 +137,7 @@ count => Some(Violation {
         .await
     }
 
-    /// Returns the merged changes. The blackboard shows a version only once it is durable.
+    /// Returns the digests of the merged changes. The blackboard exposes a version only once it is durable.
     async fn merges(&self, copy: &TaskCopy) -> Result<Vec<Digest>, AgentFailure> {
         let history = self
             .blackboard

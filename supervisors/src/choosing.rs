@@ -1,6 +1,8 @@
-//! The choices that are made when a job is submitted: its shape, the forms of its debates, and the roles of nodes with `needs`.
+//! Choices made when a job is submitted: its shape, the form of each debate, and the role of each plan node with
+//! `needs`.
 //!
-//! They are written into the job's own copy of its plans, so a lead sees an ordinary plan and a resumed job chooses nothing again.
+//! The choices are written into the job's own copy of its plans, so the lead sees an ordinary plan and a resumed job
+//! does not choose again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,46 +29,41 @@ use crate::lead::machine::Listed;
 mod roles;
 mod shape;
 
-/// The tokens that a call is assumed to send and receive until an option has been measured.
+/// The input and output tokens assumed for one call until an option has been measured.
 const TYPICAL_CALL: [f64; 2] = [1500.0, 500.0];
 
-/// Everything that choices depend on.
+/// Makes a job's submission-time choices.
 pub struct Chooser<'a> {
-    /// The job.
     pub spec: &'a JobSpec,
-    /// Its roles.
     pub roles: &'a Roles,
-    /// Its documents; needed only if its shape is advised.
+    /// The job's input documents. Needed only if its shape is advised.
     pub listed: Option<&'a Listed>,
-    /// The models, with their prices and health.
+    /// The source of model prices and provider health.
     pub models: &'a dyn Models,
-    /// The policy.
+    /// The tool call policy.
     pub rules: &'a dyn Rules,
-    /// The operator's holds, and the models that the tenant may use.
+    /// Checked for holds and for the models that the tenant may use.
     pub gate: &'a Gate,
-    /// The roles that the tenant's workers have declared.
+    /// The roles declared by the tenant's SDK workers.
     pub workers: &'a [WorkerRole],
-    /// The measured outcomes, if there are any.
+    /// The source of measured outcomes, if available.
     pub knowledge: Option<&'a KnowledgeHandle>,
 }
 
-/// A job after its choices.
+/// A job's spec and bundle with all choices applied.
 #[derive(Debug, Clone)]
 pub struct Chosen {
-    /// Its specification.
     pub spec: JobSpec,
-    /// Its bundle.
     pub bundle: Bundle,
-    /// The choices.
     pub choices: Vec<Choice>,
 }
 
-/// Whether anything is to be chosen for a job.
+/// Whether the job has a shape, role or debate form left to choose.
 pub fn has_choices(spec: &JobSpec, bundle: &Bundle) -> bool {
     planner::is_advised(spec, bundle) || nodes(spec, bundle).any(|node| lacks_role(node) || lacks_form(node))
 }
 
-/// Whether a role may have to be found for a job.
+/// Whether any plan node has `needs` but no role yet.
 pub fn has_needs(spec: &JobSpec, bundle: &Bundle) -> bool {
     nodes(spec, bundle).any(lacks_role)
 }
@@ -83,7 +80,7 @@ fn lacks_form(node: &PlanNode) -> bool {
     node.debate.as_ref().is_some_and(|debate| debate.form.is_none())
 }
 
-/// Returns the names of the bundle's plans that a job may use.
+/// Returns the names of the bundle's plans that the job may use, including subplans.
 fn plans_in_reach(spec: &JobSpec, bundle: &Bundle) -> BTreeSet<String> {
     let subplans = |plan: &Plan| {
         plan.iter()
@@ -120,7 +117,7 @@ impl Chooser<'_> {
         }
     }
 
-    /// Chooses the roles and forms that the plans of a job leave open.
+    /// Chooses the roles and debate forms that the job's plans leave unset.
     async fn complete(&self, mut job: Chosen) -> Result<Chosen, UserError> {
         if let Some(mut plan) = job.spec.plan.take() {
             self.complete_plan(&mut plan, &mut job).await?;
@@ -150,7 +147,7 @@ impl Chooser<'_> {
                         .await,
                 );
             }
-            // Several plans may have the same node.
+            // A node may appear in several plans.
             made.retain(|choice| !job.choices.contains(choice));
             job.choices.extend(made);
         }
@@ -162,7 +159,7 @@ impl Chooser<'_> {
             .speakers()
             .map(|name| bundle.role(name).map(|role| &**role))
             .collect();
-        // One call has one model and one set of tools.
+        // A collapsed debate is a single call, so all speakers must have the same models and tools.
         let can_collapse = speakers.iter().all(|role| {
             let pair = role.zip(speakers[0]);
             pair.is_some_and(|(role, own)| {
@@ -207,7 +204,7 @@ impl Chooser<'_> {
         choice
     }
 
-    /// Returns the kind of task under which the options of a choice are measured.
+    /// Returns the scope under which a choice's options are measured, or `None` if the job does not use knowledge.
     fn scope(&self, subject: Subject, node: Option<&PlanNode>) -> Option<ScopePath> {
         let kind = self.spec.knowledge.kind.as_ref().unwrap_or(&self.spec.name);
         let node = node.map(|node| format!("/{}", node.id)).unwrap_or_default();
@@ -217,7 +214,7 @@ impl Chooser<'_> {
             .filter(|_| self.spec.knowledge.used)
     }
 
-    /// Returns options with their outcomes so far. A job does not wait for a knowledge that is unavailable.
+    /// Pairs each option with its track record. Falls back to empty records if the knowledge actor is unavailable.
     async fn records(&self, scope: Option<&ScopePath>, names: Vec<String>) -> Vec<(String, TrackRecord)> {
         let mut records = vec![TrackRecord::default(); names.len()];
         if let Some((knowledge, scope)) = self.knowledge.zip(scope) {
@@ -232,7 +229,8 @@ impl Chooser<'_> {
         names.into_iter().zip(records).collect()
     }
 
-    /// Returns the cost of tokens in millionths of a dollar. Those of a free or unpriced model count as $1 per million.
+    /// Returns the cost of the tokens in millionths of a dollar. A free or unpriced model is assumed to cost $1 per
+    /// million tokens.
     fn cost(&self, model: &ModelName, [sent, received]: [f64; 2]) -> f64 {
         const MANY: u64 = 1_000_000;
         let price = self
@@ -246,7 +244,8 @@ impl Chooser<'_> {
     }
 }
 
-/// Returns the position of the option to take, and the record of that choice.
+/// Picks a candidate and returns its index with the record of the choice. `at_first` is the reason given before
+/// anything has been measured.
 fn weigh(
     subject: Subject,
     node: Option<&PlanNode>,
@@ -271,7 +270,7 @@ fn weigh(
 }
 
 impl Chosen {
-    /// Returns its roles, which have the same files and tools as those before the choices.
+    /// Builds the roles of the updated bundle, with the same files and tools as `before`.
     pub fn roles(&self, before: &Roles) -> Result<Roles, UserError> {
         before
             .with_bundle(self.bundle.clone())

@@ -1,6 +1,7 @@
-//! The state of a conversation, as a pure function of its log.
+//! Conversation state, computed as a pure function of the conversation's log.
 //!
-//! The job of a turn depends only on the log up to the turn's start, so every node that submits it submits the same one.
+//! A turn's job depends only on the log up to the start of the turn, so every node that submits it submits the same
+//! job.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,60 +28,60 @@ mod filter;
 use filter::FilterState;
 pub use filter::hides_turns;
 
-/// The start of a message from a trigger or another agent.
+/// The prefix of a message from a trigger or another agent.
 pub(crate) const FORWARDED: &str = "[From the ";
 
 const MAILBOX_MAX: usize = 32;
-/// The longest chain of messages between agents.
+/// Maximum length of a chain of messages between agents.
 const HOPS_MAX: u32 = 8;
-/// The number of turns from which a history is summarized, however short they are.
+/// A history with more turns than this is summarized, however short they are.
 const TURNS_MAX: usize = 50;
-/// The latest turns, which a summary leaves as they are unless they are long.
+/// The number of recent turns that are left out of a summary, unless they are long.
 const TURNS_KEPT: usize = 2;
-/// A history of fewer tokens is not taken for the cause of a rejected turn, which may have had a long result.
+/// A history shorter than this does not lower the context limit when a prompt is too long, because a long result may
+/// have been the cause.
 const CONTEXT_TOKENS_MIN: usize = 2048;
-/// A shorter message or reply is not split between summaries.
+/// Minimum length of a message or reply that may be split across summaries.
 const SPLIT_BYTES_MIN: usize = 2048;
 
-/// On whose behalf a turn runs.
+/// The identity on whose behalf a turn runs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Sender {
-    /// Who sent the message, or the one that led to it.
+    /// The caller that sent this message, or the first message of its chain.
     pub caller: Caller,
-    /// The number of agents that it has passed.
+    /// The number of agents that the message has passed through.
     pub hops: u32,
-    /// When the first message of that chain came, plus the delays of its reminders.
+    /// The arrival time of the chain's first message, plus the delays of any reminders in the chain.
     #[serde(default)]
     pub since: Option<Timestamp>,
 }
 
-/// The part of an entry that readers do not get.
+/// The internal part of a log entry, which is not shown to readers.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Attachment {
-    /// There is none.
     #[default]
     None,
     /// A message's sender, and any new settings.
     Sender(Sender, Option<Arc<ConversationSettings>>),
     /// The notes at the start of a turn.
     Notes(BTreeMap<String, String>),
-    /// The number of the frame at which a job has paused.
+    /// The sequence number of the frame at which the job paused.
     Pause(u64),
     /// The reminders after a turn.
     Reminders(BTreeMap<String, Reminder>),
-    /// The same, with what the turn has shown about its model. It needs event format 18.
+    /// The reminders after a turn, with feedback about its model. Requires event format 18.
     Outcome(BTreeMap<String, Reminder>, ModelFeedback),
 }
 
-/// What a turn has shown about the history that its model accepts.
+/// Feedback from a turn about how much and which history its model accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModelFeedback {
     /// Whether a content filter or the model rejected the turn.
     pub is_filtered: bool,
-    /// Whether the provider rejected one of its prompts as too long, or a summary's prompt left out a turn.
+    /// Whether the provider rejected a prompt as too long, or a summary's prompt omitted a turn.
     pub was_too_long: bool,
-    /// The largest prompt that the model's known window can take, if that is below the job's limit.
+    /// The largest prompt that fits the model's known context window, if that is below the job's limit.
     pub window_tokens: Option<u32>,
 }
 
@@ -90,40 +91,40 @@ struct Queued {
     text: String,
     sender: Sender,
     at: Timestamp,
-    /// Why its turn must be cancelled.
+    /// The reason for cancelling this message's turn, if it was stopped.
     stop: Option<String>,
-    /// Whether it may join the turn before it.
+    /// Whether this message may join the preceding turn as a steering message.
     #[serde(default)]
     steers: bool,
 }
 
-/// The current turn or summary.
+/// The turn or summary in progress.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Turn {
-    /// The number of the entry that started it.
+    /// The sequence number of the entry that started the turn.
     pub seq: u64,
-    /// The number of its message; `None` for a summary.
+    /// The sequence number of the message being answered, or `None` for a summary.
     pub to: Option<u64>,
-    /// On whose behalf it runs.
     pub sender: Sender,
     /// The job to submit.
     pub spec: Arc<JobSpec>,
-    /// That job's ID, once it is recorded.
+    /// The job's ID, once its submission is logged.
     pub job_id: Option<JobId>,
-    /// The frame of the last recorded wait; 0 for a wait before the submission.
+    /// The frame of the last logged wait, or 0 for a wait before the job was submitted.
     pub pause: Option<u64>,
-    /// Why it must be cancelled.
+    /// The reason for cancelling the turn, if it was stopped.
     pub stop: Option<String>,
-    /// Whether the daemon's owner wrote its settings.
+    /// Whether the conversation's settings came from the daemon's owner.
     #[serde(default)]
     has_owner_settings: bool,
 }
 
 impl Turn {
-    /// Returns the caller that submits its job: the sender, with the right to the paths that the owner has put into the settings.
+    /// Returns the caller that submits the turn's job: the sender, with access to any paths that the owner put in the
+    /// settings.
     pub fn submitter(&self) -> Caller {
         let sender = &self.sender.caller;
-        // Apart from paths, an owner's submission differs only in that it may teach all tenants.
+        // Apart from path access, owner rights only add the ability to share knowledge with all tenants.
         let would_gain = sender.tenant.is_some() && self.spec.knowledge.share == Visibility::Public;
         Caller {
             is_owner: sender.is_owner || self.has_owner_settings && !would_gain,
@@ -132,42 +133,41 @@ impl Turn {
     }
 }
 
-/// A conversation after some entries.
+/// The state of a conversation after applying a prefix of its log.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Conversation {
-    /// The number of the last entry.
+    /// The sequence number of the last entry.
     pub seq: u64,
     /// Set by the first message.
     pub settings: Option<Arc<ConversationSettings>>,
-    /// What is in progress.
+    /// The turn or summary in progress.
     pub turn: Option<Turn>,
-    /// Whether it is being deleted.
+    /// Whether the conversation is being deleted.
     pub is_deleted: bool,
-    /// `now` is the time of the last entry.
+    /// The base context for the next turn. Its `now` is the time of the last entry.
     context: TurnContext,
-    /// The first message stays until its turn has ended.
+    /// Messages without a reply. The first one stays until its turn ends.
     mailbox: VecDeque<Queued>,
     reminder_senders: BTreeMap<String, Sender>,
     has_tried_summary: bool,
     spent: Amount,
-    /// The last turn's end, until the messages that joined it have their replies.
+    /// The outcome of the last turn, retained until each steering message that joined it has its reply.
     shared_end: Option<TurnEnd>,
-    /// Whether the settings are from a caller who may not name the machine's paths; unknown in the first format.
+    /// Whether the settings came from a caller who may not use local paths. `None` in the first stored format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     has_remote_settings: Option<bool>,
-    /// The context limit that its model has turned out to have, if that is below the job's.
+    /// The model's observed context limit, if it is below the job's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     context_tokens: Option<usize>,
-    /// What it knows about the rejections of a content filter.
+    /// The state of recovery from content filter rejections.
     #[serde(default, skip_serializing_if = "FilterState::is_clear")]
     filter: FilterState,
-    /// The number of the entry that started the last turn to succeed without being stopped.
+    /// The sequence number of the entry that started the last turn that succeeded without being stopped.
     #[serde(default)]
     pub last_completed: u64,
 }
 
 impl Conversation {
-    /// Creates one without entries.
     pub fn new(key: String) -> Self {
         Self {
             context: TurnContext {
@@ -178,7 +178,7 @@ impl Conversation {
         }
     }
 
-    /// Returns what callers see of it, if it exists for them.
+    /// Returns the summary shown to callers, or `None` if the conversation is empty or deleted.
     pub fn row(&self) -> Option<ConversationRow> {
         Some(ConversationRow {
             user: self.settings.as_ref().filter(|_| !self.is_deleted)?.user.clone(),
@@ -194,7 +194,7 @@ impl Conversation {
         })
     }
 
-    /// Returns the number and sender of the first message without a reply, unless it was stopped.
+    /// Returns the sequence number and sender of the first unanswered message, unless it was stopped.
     pub fn current(&self) -> Option<(u64, &Sender)> {
         self.mailbox
             .front()
@@ -202,9 +202,10 @@ impl Conversation {
             .map(|first| (first.seq, &first.sender))
     }
 
-    /// Returns the messages that may join a job. None overtakes another, or acts with another sender's rights.
+    /// Returns the queued messages that may join the job's turn. Messages are never reordered and never run with
+    /// another sender's rights.
     ///
-    /// They stay in the mailbox until the turn ends, so the limit applies to all that join it.
+    /// They stay in the mailbox until the turn ends, so the size limit applies to all of them together.
     pub fn steering(&self, job_id: JobId) -> Vec<Steering> {
         let Some(turn) = self
             .turn
@@ -213,7 +214,7 @@ impl Conversation {
         else {
             return Vec::new();
         };
-        // A quarter of the context, at four bytes for a token.
+        // A quarter of the context, at four bytes per token.
         let bytes_max = turn.spec.work.context_tokens_max as usize;
         let mut bytes = 0;
         let joins = |queued: &&Queued| {
@@ -233,7 +234,7 @@ impl Conversation {
             .collect()
     }
 
-    /// Checks that a message may be added now.
+    /// Checks that the conversation can accept `message` now.
     pub fn admit(&self, message: &NewMessage, sender: &Sender) -> Result<(), UserError> {
         let settings = message
             .settings
@@ -269,13 +270,14 @@ impl Conversation {
         ))
     }
 
-    /// Returns the entry that is due between turns. The shell attaches the notes to a start.
+    /// Returns the next entry to append while no turn is in progress. For a `Started` event, the caller attaches the
+    /// notes.
     pub fn next(&self, now: Timestamp) -> Option<(ConversationEvent, Attachment)> {
         let settings = self.settings.as_ref()?;
         if let Some((first, end)) = self.mailbox.front().zip(self.shared_end.clone()) {
             return Some((ConversationEvent::Reply { to: first.seq, end }, Attachment::None));
         }
-        // A message that came before a reminder was due may cancel it.
+        // Messages that arrived before a reminder was due run first, because they may cancel it.
         let is_due = |due| {
             due <= now
                 && self.mailbox.len() < MAILBOX_MAX
@@ -321,7 +323,7 @@ impl Conversation {
         Some((event, Attachment::None))
     }
 
-    /// Returns the time of the next reminder, or else of its expiry.
+    /// Returns when the next reminder is due, or else when the conversation expires.
     pub fn due(&self) -> Option<Timestamp> {
         self.context
             .reminders
@@ -427,7 +429,7 @@ impl Conversation {
         });
     }
 
-    /// Returns the limits of the next job.
+    /// Returns the budget for the next job.
     fn budget(&self, settings: &ConversationSettings) -> Limits {
         Limits::from_fn(|dimension| {
             let left = settings
@@ -459,7 +461,7 @@ impl Conversation {
             if !exceeds(&context.history[older..], self.context_limit(&spec), 2) {
                 context.history.truncate(older);
             }
-            // A small window takes a long history in several summaries.
+            // With a small context window, a long history is summarized in several passes.
             while context.history.len() > 1
                 && self
                     .context_tokens
@@ -468,7 +470,7 @@ impl Conversation {
                 context.history.pop();
             }
         }
-        // People paste text with escape codes, which a goal must not have.
+        // Pasted text may contain escape codes, which are not allowed in a goal.
         spec.goal = message.text.replace(
             |letter: char| letter.is_control() && !"\n\r\t".contains(letter),
             "\u{fffd}",
@@ -496,7 +498,7 @@ impl Conversation {
 
     fn end_summary(&mut self, turns: &[PastTurn], end: TurnEnd, was_too_long: bool) {
         if was_too_long && (turns.len() > 1 || split_first(&mut self.context.history)) {
-            // It has not read all of these turns, so a summary of less takes its place.
+            // The model did not read all of these turns, so retry the summary with less history.
             self.lower_context_limit(Some(bytes_of(turns) / 4));
             self.has_tried_summary = false;
         } else if end.status == JobStatus::Succeeded {
@@ -516,7 +518,7 @@ impl Conversation {
             .iter()
             .filter(|(name, reminder)| context.reminders.get(*name) != Some(reminder))
         {
-            // After a restore this turn may have run before, and its reminder was then due earlier.
+            // After a restore from backup this turn may be a rerun, whose reminder was due earlier the first time.
             let delay = reminder.due.0.saturating_sub(context.now.0);
             let sender = Sender {
                 since: turn
@@ -536,7 +538,7 @@ impl Conversation {
             self.shared_end = Some(shared).filter(|shared| shared.steered.last().copied() > answered);
             return;
         }
-        // A message that was stopped in the mailbox has had no start.
+        // A message that was stopped while queued has no `Started` entry.
         let Some(turn) = self
             .turn
             .take()
@@ -563,7 +565,7 @@ impl Conversation {
         if end.status == JobStatus::Succeeded && turn.stop.is_none() {
             self.last_completed = turn.seq;
         }
-        // If it failed even with less history, the cause was its own message.
+        // If the turn failed even with less history, its own message was the cause.
         if feedback.was_too_long && end.status == JobStatus::Succeeded {
             self.lower_context_limit(
                 Some(bytes_of(shown) / 4).filter(|tokens| *tokens >= CONTEXT_TOKENS_MIN),
@@ -598,7 +600,7 @@ impl Conversation {
         } else if end.status == JobStatus::Succeeded {
             self.filter.record_success();
         }
-        // This is reached without a model for summaries, or if they keep failing.
+        // Drop the oldest turns. This happens only if there is no model for summaries, or if they keep failing.
         let limit = turn.spec.work.context_tokens_max as usize;
         while exceeds(&context.history[..context.history.len() - 1], limit, 12) {
             context.history.remove(0);
@@ -607,7 +609,7 @@ impl Conversation {
     }
 }
 
-/// Returns what the history says after a reply that is missing or unfinished.
+/// Returns the note that follows a missing or unfinished reply in the history.
 fn remark_on(end: &TurnEnd) -> String {
     let status = serde_json::json!(end.status);
     match end.status {
@@ -617,7 +619,7 @@ fn remark_on(end: &TurnEnd) -> String {
     }
 }
 
-/// Splits the first turn in two, so that each part fits a summary. Returns false if it is too short for that to help.
+/// Splits the first turn in two so that each half fits in a summary. Returns `false` if it is too short to split.
 fn split_first(history: &mut Vec<PastTurn>) -> bool {
     let is_long = |turn: &&mut PastTurn| turn.message.len().max(turn.reply.len()) >= SPLIT_BYTES_MIN;
     let Some(first) = history.first_mut().filter(is_long) else {
@@ -658,12 +660,13 @@ fn bytes_of(turns: &[PastTurn]) -> usize {
         .sum()
 }
 
-/// Whether turns take more than this many sixteenths of a context, at four bytes for a token, or are as much too many.
+/// Whether `turns` fill more than `sixteenths`/16 of the context, at four bytes per token, or number more than
+/// `sixteenths`/4 of `TURNS_MAX`.
 fn exceeds(turns: &[PastTurn], context_tokens: usize, sixteenths: usize) -> bool {
     4 * bytes_of(turns) > sixteenths * context_tokens || 4 * turns.len() > sixteenths * TURNS_MAX
 }
 
-/// Returns the end of a turn that has no job.
+/// Returns the outcome of a turn whose job was never submitted.
 pub const fn unstarted(status: JobStatus, detail: String) -> TurnEnd {
     TurnEnd {
         job_id: None,
@@ -677,7 +680,7 @@ pub const fn unstarted(status: JobStatus, detail: String) -> TurnEnd {
     }
 }
 
-/// Returns why no turn can run with what is left of a budget.
+/// Returns an explanation if any dimension of the remaining budget is used up.
 pub fn exhaustion(left: &Limits) -> Option<String> {
     let dimension = Dimension::ALL
         .into_iter()
@@ -687,7 +690,7 @@ pub fn exhaustion(left: &Limits) -> Option<String> {
     ))
 }
 
-/// Returns the error for an unknown key.
+/// Returns the error for an unknown conversation key.
 pub fn not_found(key: &str) -> UserError {
     UserError::new(
         &codes::CONVERSATION_NOT_FOUND,

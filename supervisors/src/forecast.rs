@@ -1,5 +1,5 @@
-//! What a job would do and what it may cost. A node says that of its own models and prices, and a command without a node of those
-//! that are configured; nothing is written by either.
+//! Forecasts of a job's plan and cost. A running node uses its own models and prices, and a command without a node uses
+//! the configured ones. Forecasting writes nothing.
 
 use anthill_actors::planner::{self, Costing};
 use anthill_actors::prompts::prompt_tokens_max;
@@ -15,12 +15,12 @@ use anthill_contracts::ports::sources::Listing;
 
 use crate::lead::machine::Listed;
 
-/// Returns the items of a listing, unless there are too many.
+/// Returns the items of a listing. Fails if there are too many.
 pub fn listed(listing: &Listing) -> Result<Listed, UserError> {
     Listed::of(listing).map_err(|failure| UserError::new(&codes::SPEC_VALUE, failure.detail))
 }
 
-/// The forecast for a job that finds these documents. Refuses unknown models, and a plan that its lead would refuse.
+/// Forecasts a job whose inputs are `listing`. Fails for an unknown model, or a plan that the lead would reject.
 pub fn of(
     spec: &JobSpec,
     roles: &Roles,

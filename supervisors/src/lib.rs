@@ -1,6 +1,6 @@
 //! The supervision tree: the node, its tenants, and the lead of each job.
 //!
-//! It may depend on `actors`, `knowledge` and the libraries below them, and knows no HTTP, SQL or prompts.
+//! This crate may depend on `actors`, `knowledge` and the libraries below them. It contains no HTTP, SQL or prompts.
 
 pub mod choosing;
 pub mod conversation;

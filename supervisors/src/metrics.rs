@@ -1,5 +1,5 @@
-//! The metrics of jobs and of what their tenants spend. Labels are bounded: status, occasion, kind of agent, and as many tenants and
-//! roles as [`labels`] tells apart; never an id or the name of a model.
+//! Metrics for jobs and tenant spending. Label cardinality is limited: status, occasion, agent kind, and as many
+//! tenants and roles as [`labels`] allows. IDs and model names are never labels.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,48 +15,48 @@ use anthill_contracts::ports::tool::EffectClass;
 use anthill_scheduling::periods::Period;
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
-/// Runs of jobs that ended, by `tenant` and `status`.
+/// Finished job runs, by `tenant` and `status`.
 pub const JOB_RUNS: &str = "anthill_supervisors_job_runs_total";
 /// Agents that are not restarted because their input crashes them, by `strategy` and `kind`.
 pub const QUARANTINES: &str = "anthill_supervisors_quarantines_total";
-/// Runs that paused on purpose, by `tenant`: for a person, a hold or a shutdown.
+/// Runs that paused for an expected reason (a person, a hold or a shutdown), by `tenant`.
 pub const PLANNED_PAUSES: &str = "anthill_supervisors_planned_pauses_total";
-/// Running jobs without progress for half an hour, by `tenant`.
+/// Running jobs without progress for 30 minutes, by `tenant`.
 pub const STUCK_JOBS: &str = "anthill_supervisors_stuck_jobs";
-/// Time from the beginning of a run to its end, by `tenant`.
+/// The duration of job runs, by `tenant`.
 pub const JOB_RUN_SECONDS: &str = "anthill_supervisors_job_run_seconds";
-/// What calls of models have cost, by `tenant`. The exporter has whole counters alone, so this one is recorded as a gauge, and told as
-/// the counter that it is.
+/// The cost of model calls, by `tenant`. The exporter supports only integer counters, so this is recorded as a gauge
+/// and exported as a counter.
 pub const SPENT_DOLLARS: &str = "anthill_supervisors_spent_dollars_total";
-/// Open jobs by `tenant` and by what they do: `running`, `waiting`, `paused`, `held` or `asking`.
+/// Unfinished jobs, by `tenant` and `state`: `running`, `waiting`, `paused`, `held` or `asking`.
 pub const OPEN_JOBS: &str = "anthill_supervisors_open_jobs";
-/// Longest time for which a running job that waits for nothing known has written nothing, by `tenant`.
+/// The longest time that a running job has gone without a journal write or a known reason to wait, by `tenant`.
 pub const STILL_SECONDS: &str = "anthill_supervisors_still_seconds";
-/// Share that is spent of a budget, by `tenant` and `period`; without a tenant, that of the common one.
+/// The fraction of a budget that is spent, by `tenant` and `period`. The shared budget has no tenant.
 pub const BUDGET_USED_RATIO: &str = "anthill_supervisors_budget_used_ratio";
-/// Jobs that have succeeded without a clean result, by `tenant`.
+/// Jobs that succeeded without a clean result, by `tenant`.
 pub const UNCLEAN_JOBS: &str = "anthill_supervisors_unclean_jobs_total";
-/// Agents that have finished on a version of an artifact or an input that was not the newest any more, by `tenant`.
+/// Agents that finished on an outdated version of an artifact or input, by `tenant`.
 pub const SUPERSEDED_RESULTS: &str = "anthill_supervisors_superseded_results_total";
-/// Ends of runs that the knowledge did not take in before the deadline, by `occasion`: `run` or `opening`.
+/// Run reports that the knowledge actor did not accept before the deadline, by `occasion`: `run` or `opening`.
 pub const CONCLUSIONS_GIVEN_UP: &str = "anthill_supervisors_given_up_conclusions_total";
-/// Ends of runs of an earlier process that were told when its data directory was opened again.
+/// Run reports of an earlier process that were delivered when its data directory was reopened.
 pub const CONCLUSIONS_CAUGHT_UP: &str = "anthill_supervisors_caught_up_conclusions_total";
-/// Agents that were shown nothing because the knowledge did not answer before the deadline, by `agent`.
+/// Agents that started without knowledge because their recall timed out, by `agent`.
 pub const RECALL_TIMEOUTS: &str = "anthill_supervisors_recall_timeouts_total";
-/// Open jobs of an earlier daemon that could not go on, and wait for a person.
+/// An earlier daemon's unfinished jobs that could not be resumed and need an operator.
 pub const JOBS_LEFT: &str = "anthill_supervisors_left_jobs_total";
 /// Jobs that this node took over from a node whose lease had expired.
 pub const FAILOVERS: &str = "anthill_supervisors_failovers_total";
-/// Jobs of the cluster that are due and have no owner. Every node reports the same number.
+/// The cluster's jobs that are due and have no owner. Every node reports the same number.
 pub const JOBS_UNCLAIMED: &str = "anthill_supervisors_unclaimed_jobs";
-/// Rounds in which a daemon could not remove what need not be kept any longer.
+/// Garbage collection runs that failed.
 pub const COLLECTIONS_FAILED: &str = "anthill_supervisors_failed_collections_total";
-/// Frames that leads have had acknowledged.
+/// Journal frames that leads have made durable.
 pub const FRAMES: &str = "anthill_supervisors_frames_total";
 
-/// Work of models from a list that has ended, by `role`, by `tier` (1 is the model that began a task, 2 the one that
-/// took it over) and by `outcome`: `accepted`, `refused` or `open`.
+/// Finished model assignments, by `role`, `tier` (1 is a task's first model, 2 the one that it escalated to) and
+/// `outcome`: `accepted`, `refused` or `open`.
 pub const TIER_RUNS: &str = "anthill_supervisors_tier_runs_total";
 
 /// Starts and ends of delegated tasks, by `event`.
@@ -66,15 +66,15 @@ pub const SUBTASKS: &str = "anthill_supervisors_subtasks_total";
 pub const POLICY_DECISIONS: &str = "anthill_supervisors_policy_decisions_total";
 /// Outcomes of writes, by `class` and `outcome`.
 pub const EFFECTS: &str = "anthill_supervisors_effects_total";
-/// Answers to requests for approval, by `answer`.
+/// Outcomes of approval requests, by `answer`.
 pub const APPROVALS: &str = "anthill_supervisors_approvals_total";
 /// Writes in doubt, by `tenant`.
 pub const EFFECTS_IN_DOUBT: &str = "anthill_supervisors_in_doubt_effects";
 /// Calls waiting for approval, by `tenant`.
 pub const WAITING_APPROVALS: &str = "anthill_supervisors_waiting_approvals";
-/// Time for which the oldest of them has waited, by `tenant`.
+/// The age of the oldest open approval request, by `tenant`.
 pub const APPROVAL_AGE_SECONDS: &str = "anthill_supervisors_approval_age_seconds";
-/// Time for which the first job in a tenant's queue has waited, by `tenant`.
+/// The waiting time of the first job in a tenant's queue, by `tenant`.
 pub const QUEUE_AGE_SECONDS: &str = "anthill_supervisors_queue_age_seconds";
 
 /// The states that count as the outcome of a write.
@@ -86,23 +86,22 @@ const EFFECT_OUTCOMES: [CallState; 5] = [
     CallState::Replayed,
 ];
 
-/// What an open job does.
+/// The state of an unfinished job, as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doing {
-    /// An agent of it is at work, or its lead.
+    /// The lead or an agent is working.
     Running,
-    /// It waits for room, or all its agents wait for a turn, for money or for the rate of a model.
+    /// The job is waiting for a job slot, or all its agents are waiting for a slot, budget or a model's rate limit.
     Waiting,
-    /// It was paused by a fault, or its budget is used up.
+    /// The job was paused by a failure or an exhausted budget.
     Paused,
-    /// Work that it needs is held back, or its tenant has spent what it may.
+    /// The job is blocked by a hold or by its tenant's budget.
     Held,
-    /// It waits for a person to answer, approve or resolve something.
+    /// The job is waiting for a person to answer, approve or resolve something.
     Asking,
 }
 
 impl Doing {
-    /// Every state.
     pub const ALL: [Self; 5] = [
         Self::Running,
         Self::Waiting,
@@ -122,7 +121,7 @@ impl Doing {
     }
 }
 
-/// Tells the recorder what each metric means.
+/// Registers the description of each metric with the recorder.
 pub fn describe() {
     describe_jobs();
     describe_tenants();
@@ -276,7 +275,8 @@ fn describe_calls() {
     );
 }
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Initializes the counters to zero. A counter that first appears with an event shows no increase, so its alert would
+/// not fire.
 fn begin_at_zero() {
     for name in [
         JOBS_LEFT,
@@ -314,7 +314,7 @@ fn begin_at_zero() {
     }
 }
 
-/// What a tenant does is counted from the moment at which it is known.
+/// Initializes a tenant's metrics to zero, so that its first events show as an increase.
 pub fn tenant_known(tenant: &Arc<str>) {
     for status in JobStatus::ALL
         .iter()
@@ -330,7 +330,7 @@ pub fn tenant_known(tenant: &Arc<str>) {
     anthill_actors::metrics::tenant_known(tenant);
 }
 
-/// The same for a role whose tasks may go through this many models.
+/// Like [`tenant_known`], but for a role whose tasks may use up to `tiers` models.
 pub(crate) fn role_known(tenant: &TenantId, name: &str, tiers: usize) {
     let role = labels::ROLES.of_tenant(tenant, name);
     for tier in (1..=tiers).map(|tier| tier.to_string()) {
@@ -346,7 +346,7 @@ pub(crate) fn conclusion_given_up(occasion: &'static str) {
     counter!(CONCLUSIONS_GIVEN_UP, "occasion" => occasion).increment(1);
 }
 
-/// Counts a round in which what need not be kept any longer could not be removed.
+/// Counts a failed garbage collection run.
 pub fn collection_failed() {
     counter!(COLLECTIONS_FAILED).increment(1);
 }
@@ -429,13 +429,13 @@ pub fn effects_in_doubt(tenant: &Arc<str>, effects: u64) {
     gauge!(EFFECTS_IN_DOUBT, "tenant" => Arc::clone(tenant)).set(effects as f64);
 }
 
-/// Sets the number of a tenant's calls that wait for approval, and the age of the oldest.
+/// Sets the number of a tenant's calls that are waiting for approval, and the age of the oldest.
 pub fn waiting_approvals(tenant: &Arc<str>, calls: u64, oldest: Duration) {
     gauge!(WAITING_APPROVALS, "tenant" => Arc::clone(tenant)).set(calls as f64);
     gauge!(APPROVAL_AGE_SECONDS, "tenant" => Arc::clone(tenant)).set(oldest);
 }
 
-/// Sets the time for which the first job in a tenant's queue has waited.
+/// Sets the waiting time of the first job in a tenant's queue.
 pub fn queue_age(tenant: &Arc<str>, age: Duration) {
     gauge!(QUEUE_AGE_SECONDS, "tenant" => Arc::clone(tenant)).set(age);
 }
@@ -451,7 +451,7 @@ pub fn still(tenant: &Arc<str>, time: Duration, stuck: u64) {
     gauge!(STILL_SECONDS, "tenant" => Arc::clone(tenant)).set(time);
 }
 
-/// The tenant without a name stands for all of them together.
+/// Sets the spent fraction of a budget. An empty tenant name means the budget shared by all tenants.
 pub fn budget_used(tenant: &Arc<str>, period: Period, share: f64) {
     gauge!(BUDGET_USED_RATIO, "tenant" => Arc::clone(tenant), "period" => period.as_str()).set(share);
 }

@@ -1,8 +1,10 @@
-//! Node: the root of the tree on one machine, and the verbs of everything below it.
-//! Parent: none; when it gives up, the process ends and the service manager starts it anew.
-//! Talks to: its tenants. Survives a restart: everything that the store holds.
-//! Invariants: a submitted job is durable before its id is answered; a job runs at most once on a node; a node that
-//! drains or stops begins no run any more.
+//! The node: the root of the supervision tree on one machine, and the API for everything below it.
+//!
+//! - Parent: none. If the node gives up, the process exits and the service manager restarts it.
+//! - Talks to: its tenants.
+//! - Survives a restart: everything in the store.
+//! - Invariants: a submitted job is durable before its ID is returned; a job has at most one run on a node; a draining
+//!   or stopping node starts no new runs.
 //!
 //! ```text
 //! node (one_for_one, 3 in 60 s)
@@ -76,66 +78,66 @@ mod runs;
 mod verdicts;
 mod workspace;
 
-/// How long a start or stop of a part of the tree may take.
+/// The timeout for starting or stopping a part of the tree.
 const COMMAND_TIME_MAX: Duration = Duration::from_mins(2);
 
-/// Wait between two looks for a tenant that another job is starting, and how often is looked.
+/// The polling interval and poll limit while waiting for a tenant that another job is starting.
 const TENANT_LOOK: Duration = Duration::from_millis(2);
 const TENANT_LOOKS_MAX: u32 = 5_000;
 
-/// How long leads may take to journal their pause when the node stops.
+/// The time that leads have to journal their pause when the node stops.
 const PAUSE_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Opens a job's inputs; blocks on the disk.
+/// Opens a job's inputs. Performs blocking I/O.
 pub type OpenSources = Arc<dyn Fn(&JobSpec) -> Result<SourcesRef, SourceError> + Send + Sync>;
 
-/// What a node needs.
+/// The dependencies and settings of a [`Node`].
 #[derive(Clone)]
 pub struct NodeArguments {
-    /// Who it is, in this incarnation.
+    /// The ID of this incarnation of the node.
     pub node_id: NodeId,
-    /// Its clocks.
+    /// The wall and monotonic clocks.
     pub clock: Arc<dyn Clock>,
-    /// Where random numbers come from.
+    /// The source of random numbers.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
-    /// Where jobs are kept.
+    /// The store for jobs.
     pub store: Arc<dyn Store>,
-    /// Where what the node learns is kept.
+    /// The store for learned knowledge.
     pub knowledge: Arc<dyn KnowledgeStore>,
-    /// The fact archive of its cluster, if it has one.
+    /// The cluster's fact archive, if there is one.
     pub archive: Option<Archive>,
-    /// What it knows from the start.
+    /// The built-in signals that the node starts with.
     pub builtins: Arc<[Builtin]>,
-    /// The numbers by which it reads what was learned.
+    /// The parameters for evaluating and ranking learned signals.
     pub params: Params,
-    /// Groups that its tenants have joined.
+    /// The groups that the node's tenants have joined.
     pub groups: BTreeSet<u32>,
-    /// The most that a learned guard may do to a tool call.
+    /// The strongest action that a learned guard may take on a tool call.
     pub guards: GuardMode,
-    /// Who makes embeddings for what it has learned, if anybody.
+    /// Computes embeddings for learned signals, if configured.
     pub embedder: Option<Arc<dyn Embedder>>,
-    /// Who answers.
+    /// The model providers.
     pub models: Arc<dyn Models>,
-    /// What tools there are.
+    /// The built-in tools.
     pub toolbox: Arc<dyn Toolbox>,
-    /// The tool whose argument is an agent's answer; agents run it themselves.
+    /// The tool through which an agent submits its answer. Agents execute it themselves.
     pub answer_tool: ToolSpec,
-    /// How inputs are opened.
+    /// Opens a job's inputs.
     pub open_sources: OpenSources,
-    /// Who works on jobs.
+    /// The default bundle, and the means to load and run bundles.
     pub bundles: BundlePorts,
-    /// What agents pass before they begin and before each call.
+    /// The gate that agents pass before they start and before each call.
     pub gate: Gate,
     /// The operator's rules for tool calls.
     pub policy: Arc<dyn Policy>,
 }
 
-/// What a node knows of bundles.
+/// The dependencies that a node needs to load and run bundles.
 #[derive(Clone)]
 pub struct BundlePorts {
-    /// The bundle of jobs that name none.
+    /// The default bundle, for jobs that name none.
     pub usual: Bundle,
-    /// How the bundles of folders are read.
+    /// Loads a bundle from a directory.
     pub open: OpenBundle,
     /// The parts of roles that are written in Rust.
     pub natives: Natives,
@@ -143,36 +145,33 @@ pub struct BundlePorts {
     pub programs: Arc<dyn Programs>,
 }
 
-/// A run of a job that has begun.
+/// A started run of a job.
 pub struct JobRun {
-    /// The job.
     pub job_id: JobId,
-    /// Everything that happens to it.
+    /// The stream of the job's frames and live updates.
     pub watch: JobWatch,
 }
 
-/// The time at which a new job starts.
+/// Whether a new job starts immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobStart {
-    /// At once, on this node.
+    /// Start now, on this node.
     Now,
-    /// When a node resumes it.
+    /// Start when a node resumes the job.
     Later,
 }
 
-/// A job that has a lead.
+/// A job that is running on this node.
 pub struct LedJob {
-    /// The job.
     pub job_id: JobId,
-    /// Its tenant.
     pub tenant: TenantId,
-    /// Rises whenever the job writes something.
+    /// Increases whenever the job makes progress.
     pub signs: u64,
-    /// Whether all its agents wait.
+    /// Whether all of the job's agents are waiting.
     pub only_waits: bool,
 }
 
-/// The verbs of a node. Clones are the same node.
+/// A handle to a running node. Clones refer to the same node.
 #[derive(Clone)]
 pub struct Node {
     arguments: NodeArguments,
@@ -190,7 +189,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts the tree.
+    /// Starts the supervision tree.
     pub async fn start(arguments: NodeArguments) -> Result<Self, UserError> {
         let names = Names::default();
         let guards = Arc::new(GuardDesk::new(arguments.guards, Arc::clone(&arguments.clock)));
@@ -223,7 +222,7 @@ impl Node {
             .child(ChildSpec::supervisor("knowledge"), knowing)
             .child(ChildSpec::supervisor("tenants"), ChildStart::supervisor(tenants))
             .events(move |event| {
-                // Without the tree no actor is left to end a run.
+                // Once the tree is gone, no actor is left to end the runs.
                 if let SupervisorEvent::Ended { .. } = event {
                     all_runs.all_over(&left_behind());
                 }
@@ -255,38 +254,38 @@ impl Node {
         })
     }
 
-    /// What this node has learned.
+    /// Returns the handle to this node's knowledge actor.
     pub const fn knowledge(&self) -> &KnowledgeHandle {
         &self.knowledge
     }
 
-    /// Returns the id of this node.
     pub const fn id(&self) -> NodeId {
         self.arguments.node_id
     }
 
-    /// Returns the record of this node's database outages, which its daemon keeps.
+    /// Returns the tracker of this node's database outages, which its daemon updates.
     pub const fn outages(&self) -> &Outages {
         &self.services.outages
     }
 
-    /// The id of a job that is about to be submitted.
+    /// Generates an ID for a job that is about to be submitted.
     pub fn new_job_id(&self) -> JobId {
         JobId::new(self.arguments.clock.now().0, (self.arguments.random)())
     }
 
-    /// Accepts a job: checks it, makes it durable, and starts its lead.
+    /// Validates a job, makes it durable and starts its lead.
     pub async fn submit(&self, spec: impl Into<Arc<JobSpec>>) -> Result<JobRun, UserError> {
         self.submit_as(self.new_job_id(), spec).await
     }
 
-    /// The same under an id that the caller has written down before, and under which no job is in the store.
+    /// Like [`Self::submit`], but with an ID that the caller has recorded beforehand. The store must not have a job
+    /// with that ID.
     pub async fn submit_as(&self, job_id: JobId, spec: impl Into<Arc<JobSpec>>) -> Result<JobRun, UserError> {
         self.submit_with(job_id, spec.into(), Provenance::default()).await
     }
 
-    /// The same for a job with an origin. A fork is given as its parent was journaled, so it may name a stored bundle, and its
-    /// workspace has been copied.
+    /// Like [`Self::submit_as`], but with a provenance. A fork's spec is passed as its parent journaled it, so it may
+    /// name a stored bundle, and its workspace is already copied.
     pub async fn submit_with(
         &self,
         job_id: JobId,
@@ -297,7 +296,8 @@ impl Node {
         run.ok_or_else(|| defect("the job did not start"))
     }
 
-    /// The same for a job that may start later, and then has no run. A plain call always starts at once.
+    /// Like [`Self::submit_with`], but the job may start later, in which case this returns `None`. A plain model call
+    /// always starts immediately.
     pub async fn accept(
         &self,
         job_id: JobId,
@@ -348,7 +348,7 @@ impl Node {
                 .learn_prior(&spec, bundle.roles.bundle(), provenance.teaches_as)
                 .await
             {
-                // The bundle's next job teaches them.
+                // The bundle's next job will add them.
                 Err(KnowledgeError::Away) => {
                     tracing::warn!(%job_id, "the job starts without its bundle's lessons");
                 }
@@ -385,12 +385,12 @@ impl Node {
         }
     }
 
-    /// Fails if the roles of a bundle could act outside the ledger in a shadow.
+    /// Fails if a bundle's roles could cause effects outside the effect ledger when run as a shadow.
     pub fn check_draft(&self, bundle: &Bundle) -> Result<(), UserError> {
         draft::check(bundle, "shadow", false, &*self.arguments.policy)
     }
 
-    /// Says what a job would do here and what it may cost, and does none of it.
+    /// Forecasts what a job would do on this node and what it may cost, without running it.
     pub async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
         let (mut spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
         rows::forget_table(&mut spec);
@@ -407,7 +407,7 @@ impl Node {
         Ok(Forecast { choices, ..forecast })
     }
 
-    /// Cancels a job, running or not. Returns when that is durable.
+    /// Cancels a job, whether or not it is running. Returns once the cancellation is durable.
     pub async fn cancel(&self, job_id: JobId) -> Result<JobEnd, UserError> {
         self.open_row(job_id).await?;
         if let Some(run) = self.runs.get(job_id) {
@@ -416,7 +416,7 @@ impl Node {
             if end.status.is_terminal() {
                 return Ok(end);
             }
-            // It was about to pause, or its lead could not go on: it has no lead any more.
+            // The job paused or its lead failed before the cancellation, so it no longer has a lead.
             wait_gone(&run.job_progress).await?;
         }
         let arguments = &self.arguments;
@@ -431,8 +431,8 @@ impl Node {
         .await
     }
 
-    /// Pauses a job that no lead works on, for a person to look at. Nothing is read of what it holds, which may be what ends
-    /// the process.
+    /// Quarantines a job that has no lead, by pausing it for a person to inspect. The job's content is not loaded,
+    /// because it may be what crashes the process.
     pub async fn set_aside(&self, job_id: JobId, why: String) -> Result<(), UserError> {
         let arguments = &self.arguments;
         parked::pause(
@@ -446,12 +446,12 @@ impl Node {
         .await
     }
 
-    /// Records that a paused job without a lead waits only for a job slot.
+    /// Records that a paused job without a lead is waiting only for a job slot.
     pub async fn requeue(&self, job_id: JobId) -> Result<(), UserError> {
         self.interrupt(job_id, parked::QUEUED).await
     }
 
-    /// Pauses a job without a lead as interrupted.
+    /// Pauses a job that has no lead, with the reason `Interrupted`.
     pub async fn interrupt(&self, job_id: JobId, detail: &str) -> Result<(), UserError> {
         let arguments = &self.arguments;
         parked::pause(
@@ -465,7 +465,7 @@ impl Node {
         .await
     }
 
-    /// Watches a job that runs on this node, from a frame on.
+    /// Watches a job that is running on this node, starting at frame `from_seq`.
     pub fn watch(&self, job_id: JobId, from_seq: u64) -> Option<JobWatch> {
         let run = self.runs.get(job_id)?;
         Some(JobWatch::new(
@@ -476,43 +476,44 @@ impl Node {
         ))
     }
 
-    /// The tenant of a job that has a run on this node.
+    /// Returns the tenant of a job that has a run on this node.
     pub fn tenant_of(&self, job_id: JobId) -> Option<TenantId> {
         self.runs.get(job_id).map(|run| run.tenant)
     }
 
-    /// Whether a lead of this node works on a job.
+    /// Whether a job is running on this node.
     pub fn is_leading(&self, job_id: JobId) -> bool {
         let run = self.runs.get(job_id);
         run.is_some_and(|run| run.job_progress.end_now().is_none())
     }
 
-    /// Whether a job has paused over held work or a used-up budget, and would only do so again.
+    /// Whether a job paused for a hold, an exhausted budget or a full disk quota, and would only pause again if it were
+    /// resumed.
     pub fn stops_again(&self, job: &JobRow) -> bool {
         self.arguments.gate.stops_again(job)
     }
 
-    /// Refuses another job of a tenant whose jobs have filled what they may take on the disk.
+    /// Fails if a tenant's jobs have used up its disk quota.
     pub async fn admit(&self, tenant: &TenantId) -> Result<(), UserError> {
         self.arguments.gate.admit(tenant).await
     }
 
-    /// What a job meets on this node, where it shares out what it has.
+    /// Returns a job's status at this node's gate, or `None` if the gate lets all work pass.
     pub fn outlook(&self, job: &JobRow) -> Option<Outlook> {
         self.arguments.gate.outlook(job)
     }
 
-    /// What keeps requests to a model waiting.
+    /// Returns the reason why requests to a model are being delayed, if they are.
     pub fn delay(&self, model: &ModelName) -> Option<ModelDelay> {
         self.arguments.models.delay(model)
     }
 
-    /// How many jobs have a lead of this node.
+    /// Returns the number of jobs running on this node.
     pub fn leads(&self) -> usize {
         self.runs.count()
     }
 
-    /// The jobs that have a lead of this node.
+    /// Returns the jobs running on this node.
     pub fn led(&self) -> Vec<LedJob> {
         let running = self.runs.all().into_iter();
         let running = running.filter(|(_, run)| run.job_progress.end_now().is_none());
@@ -525,13 +526,14 @@ impl Node {
         led.collect()
     }
 
-    /// How the last run of a job ended, where something stopped it that its journal does not tell, such as a full disk.
+    /// Returns the outcome of a job's last run if it ended for a reason that could not be journaled, such as a full
+    /// disk.
     pub fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
         self.runs.untold_end(job_id)
     }
 
-    /// Begins no run any more, lets model and tool calls that are under way end for so long, and then pauses what still
-    /// runs. Answers how each run ended. Everything else goes on until [`Self::stop`].
+    /// Stops starting runs, gives model and tool calls in flight up to `patience` to finish, and then pauses the jobs
+    /// that are still running. Returns the outcome of each run. Everything else keeps running until [`Self::stop`].
     pub async fn drain(&self, patience: Duration) -> Vec<(JobId, JobEnd)> {
         self.runs.close();
         let running = self.runs.all();
@@ -550,12 +552,12 @@ impl Node {
             .collect()
     }
 
-    /// Whether the tree is gone: it was stopped, or it has given up. No job runs here any more then.
+    /// Whether the supervision tree has stopped or given up. No jobs run on this node after that.
     pub fn has_ended(&self) -> bool {
         self.supervisor.has_ended()
     }
 
-    /// Pauses every job, durably, then stops the tree.
+    /// Pauses every job durably, then stops the supervision tree.
     pub async fn stop(&self) {
         self.runs.close();
         interrupt(&self.runs.all()).await;
@@ -568,7 +570,7 @@ impl Node {
         info!(node_id = %self.arguments.node_id, "node stopped");
     }
 
-    /// Runs a job's lead under its tenant.
+    /// Starts a job's lead under its tenant's supervisor.
     async fn run(
         &self,
         job_id: JobId,
@@ -609,7 +611,7 @@ impl Node {
         Ok((JobRun { job_id, watch }, job_progress))
     }
 
-    /// Begins a run as soon as an earlier one, whose end may have been heard already, is cleared away.
+    /// Registers a new run. If the job's previous run has ended, waits until it is cleaned up.
     async fn begin_run(&self, job_id: JobId, tenant: &TenantId) -> Result<Run, UserError> {
         loop {
             match self.runs.begin(job_id, tenant) {
@@ -629,7 +631,7 @@ impl Node {
         }
     }
 
-    /// The supervisor of a tenant, started at its first job.
+    /// Returns a tenant's supervisor, starting it on first use.
     async fn tenant(&self, tenant: &TenantId) -> Result<SupervisorHandle, SupervisorError> {
         let name = tenant::name_of(tenant);
         if let Some(handle) = self.names.find(&name) {
@@ -652,16 +654,16 @@ impl Node {
         let spec = ChildSpec::supervisor(name.clone());
         let start = ChildStart::supervisor(arguments);
         match self.tenants.start_child(spec, start, COMMAND_TIME_MAX).await {
-            // Another job of the same tenant was faster.
+            // Another job of the same tenant may have started it first.
             Ok(()) | Err(SupervisorError::Command(CommandError::AlreadyStarted)) => {}
             Err(error) => return Err(error),
         }
-        // The other one may still be starting: a name is known when its owner runs.
+        // The supervisor may still be starting, and its name is registered only once it runs.
         let found = looked_for(|| self.names.find(&name)).await;
         found.ok_or(SupervisorError::Command(CommandError::NotFound))
     }
 
-    /// Opens the inputs, and makes sure that there is something to read where the job is new.
+    /// Opens a job's inputs. With `Listing::Demanded`, also checks that they contain a document.
     async fn open(&self, spec: &Arc<JobSpec>, listing: Listing) -> Result<SourcesRef, UserError> {
         if spec.inputs.is_empty() {
             return Ok(Arc::new(NoSources));
@@ -679,10 +681,11 @@ impl Node {
         opened.map_err(Into::into)
     }
 
-    /// Refuses a job whose models are not there, have no key, or no price where there is a limit in dollars.
+    /// Fails if any of a job's models is unknown, has no API key, or has no price although the budget has a dollar
+    /// limit.
     fn check_models(&self, spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
         let asking = planner::asking(spec, roles);
-        // A plan may be a model's as well.
+        // A model may also be needed to write the plan.
         if asking.is_empty() && spec.shape != Shape::Model {
             return Ok(());
         }
@@ -699,14 +702,14 @@ impl Node {
     }
 }
 
-/// Whether the inputs are listed when they are opened.
+/// Whether opening the inputs checks that they contain a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Listing {
     Demanded,
     Spared,
 }
 
-/// Refuses inputs in which there is nothing to read.
+/// Fails if the inputs contain no readable document.
 fn demand_documents(spec: &JobSpec, sources: &dyn Sources) -> Result<(), SourceError> {
     let listed = sources.list_until(&|found| !found.documents.is_empty())?;
     if !listed.documents.is_empty() {
@@ -759,7 +762,8 @@ fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments, vitals: 
     })
 }
 
-/// What the knowledge of a node is made of. Its number in facts is drawn anew at each start and used at the first.
+/// Builds the knowledge actor's arguments. The number that identifies this node in facts is generated on every start,
+/// but used only on the first.
 fn knowing(arguments: &NodeArguments) -> KnowledgeArguments {
     let [_, _, _, _, _, _, _, _, number @ ..] = (arguments.random)().to_le_bytes();
     let store = Arc::clone(&arguments.knowledge);
@@ -773,7 +777,8 @@ fn knowing(arguments: &NodeArguments) -> KnowledgeArguments {
     }
 }
 
-/// Jobs can run without lessons, so the knowledge actor's supervisor never escalates, and backs off instead.
+/// Starts the knowledge actor under its own supervisor. Jobs can run without lessons, so that supervisor backs off
+/// instead of escalating.
 fn start_knowledge(
     handle: KnowledgeHandle,
     arguments: KnowledgeArguments,
@@ -799,7 +804,7 @@ fn start_knowledge(
     ChildStart::supervisor(supervisor.events(restarts))
 }
 
-/// Has leads pause at once, and waits until that is durable, as long as there is time.
+/// Asks the leads to pause immediately, and waits up to `PAUSE_TIME_MAX` until that is durable.
 async fn interrupt(running: &[(JobId, Run)]) {
     for (_, run) in running {
         run.slot.ask(ControlRequest::Interrupt);
@@ -810,12 +815,12 @@ async fn interrupt(running: &[(JobId, Run)]) {
     }
 }
 
-/// Whether pauses end before a node that stops goes on without them.
+/// Waits up to `PAUSE_TIME_MAX` for `pauses`, and returns whether they finished.
 async fn end_in_time(pauses: impl Future) -> bool {
     tokio::time::timeout(PAUSE_TIME_MAX, pauses).await.is_ok()
 }
 
-/// Looks for a tenant until it is there, or until that takes too long.
+/// Polls `look` until it finds the tenant, or until the poll limit is reached.
 async fn looked_for<T>(look: impl Fn() -> Option<T>) -> Option<T> {
     for _ in 0..TENANT_LOOKS_MAX {
         if let Some(found) = look() {
@@ -826,13 +831,13 @@ async fn looked_for<T>(look: impl Fn() -> Option<T>) -> Option<T> {
     None
 }
 
-/// Waits until a run whose end was heard is cleared away.
+/// Waits until a run that has ended is cleaned up.
 async fn wait_gone(job_progress: &JobProgress) -> Result<(), UserError> {
     let waited = tokio::time::timeout(COMMAND_TIME_MAX, job_progress.wait_gone()).await;
     waited.map_err(|_| defect("the job's previous run has not been cleaned up"))
 }
 
-/// What is said of a job whose lead has crashed too often.
+/// Returns the outcome of a run whose lead crashed too often.
 fn crashed() -> JobEnd {
     JobEnd::broken(defect(
         "the job's lead crashed repeatedly; the job can be resumed",
@@ -847,7 +852,7 @@ fn prepare(spec: Arc<JobSpec>, roles: &Roles) -> Result<Arc<JobSpec>, UserError>
     Ok(spec)
 }
 
-/// What is said of a job whose node went away first.
+/// Returns the outcome of a run whose node stopped before it finished.
 fn left_behind() -> JobEnd {
     JobEnd::broken(defect(
         "the node stopped before the job finished; the job can be resumed",

@@ -1,14 +1,14 @@
-//! The time that a node has spent without its database. It does not count against the wall budget of a job.
+//! Tracks the time that a node spends without its database, which does not count against a job's wall time budget.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::ports::clock::Clock;
 
-/// Shortest sleep of a timer that an outage extends.
+/// Minimum extension of a timer because of an outage.
 const EXTENSION_MIN: Duration = Duration::from_millis(100);
 
-/// The outages of one node. Clones share them.
+/// A node's database outages. Clones share the same state.
 #[derive(Clone)]
 pub struct Outages {
     clock: Arc<dyn Clock>,
@@ -17,9 +17,9 @@ pub struct Outages {
 
 #[derive(Default)]
 struct Record {
-    /// The total length of the outages that have ended.
+    /// The total duration of past outages.
     total: Duration,
-    /// The start of the current one.
+    /// The start of the current outage, if any.
     since: Option<Duration>,
 }
 
@@ -51,7 +51,7 @@ impl Outages {
         now.saturating_sub(record.total)
     }
 
-    /// Sleeps for this long outside of outages.
+    /// Sleeps for `left`, not counting time spent in outages.
     pub(crate) async fn sleep(&self, mut left: Duration) {
         loop {
             let before = self.downtime();

@@ -1,4 +1,4 @@
-//! A job's table at submission: reading it, matching it with the role, and choosing where its rows run.
+//! Loads a job's table at submission: reading it, matching its columns to the role, and choosing where its rows run.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -19,23 +19,23 @@ use anthill_contracts::ports::sources::{Listing, SourceError, SourcesRef};
 use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
-/// Maximum size of the cells that agents get in a job without children. They are in one frame of its journal.
+/// Maximum total size of the cells shown to agents in a job without child jobs. They all go into one journal frame.
 const OWN_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// Reads the tables of jobs. It blocks on the disk.
+/// Loads jobs' tables. Performs blocking I/O.
 pub struct TableLoader<'a> {
-    /// The job's roles.
     pub roles: &'a Roles,
-    /// Its policy.
+    /// The job's tool call policy.
     pub rules: &'a dyn Rules,
     /// Opens a job's inputs.
     pub open: &'a dyn Fn(&JobSpec) -> Result<SourcesRef, SourceError>,
-    /// Whether the job is a shadow, which has no children.
+    /// Whether the job is a shadow, which cannot have child jobs.
     pub is_shadow: bool,
 }
 
 impl TableLoader<'_> {
-    /// Sets the table of a spec with the plan for its rows, and returns the bodies to store. A fork has its parent's already.
+    /// Loads the table into a spec that already has its row plan, and returns the blobs to store. A fork reuses its
+    /// parent's blobs.
     pub fn load(&self, spec: &mut JobSpec) -> Result<Vec<Blob>, UserError> {
         let node = spec.plan.as_ref().and_then(|plan| plan.nodes.first());
         let role = node.and_then(|node| self.roles.get(node.role.as_ref()?));
@@ -150,7 +150,8 @@ impl TableLoader<'_> {
         }
     }
 
-    /// Returns the reason why a role's rows need the job's own lead: it would have to make their calls anyway.
+    /// Returns why a role's rows cannot run in child jobs, if they cannot. In most such cases the job's own lead would
+    /// have to make their calls anyway.
     fn obstacle_to_children(&self, role: &ReadyRole) -> Option<String> {
         if self.is_shadow {
             return Some("runs in a shadow".to_owned());
@@ -218,7 +219,7 @@ fn layout(header: TableHeader, rows: &RowsSpec, role: &ReadyRole) -> Result<RowL
     })
 }
 
-/// Returns the position of the scored field, and the name of the column with its expected values.
+/// Returns the index of the scored field, and the name of the column with its expected values.
 fn expected<'a>(rows: &'a RowsSpec, fields: &[OutputField]) -> Result<Option<(usize, &'a str)>, UserError> {
     let Some(text) = &rows.expected else {
         return Ok(None);
@@ -240,7 +241,8 @@ fn expected<'a>(rows: &'a RowsSpec, fields: &[OutputField]) -> Result<Option<(us
         })
 }
 
-/// Returns the properties of a role's contract, the required ones first, or else its whole answer.
+/// Returns a role's output fields: its contract's properties with the required ones first, or else a single field for
+/// the whole answer.
 fn fields_of(role: &ReadyRole) -> Vec<OutputField> {
     let schema = role
         .contract(false)
@@ -298,7 +300,7 @@ fn check_keys(layout: &RowLayout, bodies: &[Blob]) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Returns `size` of `all` rows, at even distances, because tables are often sorted.
+/// Samples `size` of `all` rows. They are evenly spaced, because tables are often sorted.
 fn sample(bodies: &[Blob], size: u64, all: u64) -> Result<Vec<Blob>, UserError> {
     let mut sample = Batches::default();
     for body in bodies {
@@ -311,7 +313,8 @@ fn sample(bodies: &[Blob], size: u64, all: u64) -> Result<Vec<Blob>, UserError> 
     Ok(sample.finish())
 }
 
-/// Returns a table's path without the directories that are private to this node. An upload keeps its tenant and digest, for erasure.
+/// Returns a table's path without this node's private directories. An upload's path retains its tenant and digest,
+/// which erasure needs.
 fn journaled_path(path: &Path) -> PathBuf {
     let is_digest = |name: &str| {
         format!("b3:{}", name.trim_start_matches("b3:"))

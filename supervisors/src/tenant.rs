@@ -1,10 +1,13 @@
-//! Tenant: keeps the jobs of one tenant apart from all others.
-//! Parent: `Node`'s tenants, permanent. Talks to: no actor; its children are the job supervisors, one per running job.
-//! Survives a restart: nothing is lost; jobs that ran are resumed from their journals on demand.
-//! Invariants: a job that fails for good takes no other job with it; a job's end removes its supervisor.
+//! The tenant supervisor, which isolates one tenant's jobs from all others.
 //!
-//! A running job is a supervisor of its own, which is temporary here, with the lead as its one significant child: the
-//! lead's normal end ends the job's supervisor, a crash restarts the lead, and too many crashes end this job only.
+//! - Parent: the `tenants` supervisor of the `Node`. A tenant is permanent.
+//! - Talks to: no actor. Its children are the job supervisors, one per running job.
+//! - Survives a restart: everything. Jobs that were running are resumed from their journals on demand.
+//! - Invariants: a job's permanent failure affects no other job, and a job's end removes its supervisor.
+//!
+//! Each running job has its own supervisor, which is a temporary child of the tenant and has the lead as its only
+//! significant child. The lead's normal exit ends that supervisor, a crash restarts the lead, and too many crashes end
+//! only that job.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,19 +21,20 @@ use anthill_otp::tree::{ChildStart, SupervisorArguments};
 
 use crate::lead::shell::{LeadActor, LeadArguments};
 
-/// Most jobs of one tenant that run at once; no daemon runs more of all tenants together.
+/// Maximum number of a tenant's concurrent jobs. No daemon runs more than this across all its tenants.
 pub const JOBS_MAX: usize = 10_000;
 
-/// Most tenants of which a node has led jobs since it started: more than a daemon can have keys. The supervisor of each stays,
-/// which costs some kilobytes; to end those without jobs would race with the next job of each.
+/// Maximum number of tenants whose jobs a node has run since it started. This exceeds the number of keys that a daemon
+/// can have. Each tenant's supervisor stays alive at a cost of a few kilobytes, because stopping an idle one would race
+/// with its next job.
 pub const TENANTS_MAX: usize = 16_384;
 
-/// Under which name a tenant's supervisor is found on its node.
+/// Returns the name under which a tenant's supervisor is registered on its node.
 pub(crate) fn name_of(tenant: &TenantId) -> String {
     format!("tenant/{tenant}")
 }
 
-/// The supervisor of all tenants.
+/// Returns the spec of the supervisor of all tenants.
 pub(crate) fn all() -> SupervisorSpec {
     SupervisorSpec::new("tenants")
         .stop_order(StopOrder::Together)
@@ -43,7 +47,7 @@ fn spec(tenant: &TenantId) -> SupervisorSpec {
         .children_max(JOBS_MAX)
 }
 
-/// A tenant's supervisor, without jobs yet.
+/// Returns the arguments for a tenant's supervisor, which starts without jobs.
 pub(crate) fn tenant(
     tenant: &TenantId,
     names: &Names,
@@ -55,7 +59,7 @@ pub(crate) fn tenant(
         .events(events)
 }
 
-/// The supervisor of one job's run, as a child of its tenant.
+/// Returns the child spec and start function for the supervisor of one run of a job.
 pub(crate) fn job(arguments: &LeadArguments, clock: Arc<dyn Clock>) -> (ChildSpec, ChildStart) {
     let id = arguments.job_id.to_string();
     let spec = SupervisorSpec::new(id.clone())

@@ -1,4 +1,4 @@
-//! The restarts of one supervised actor, and the way to crash it.
+//! Restart statistics and crash injection for one supervised actor.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -6,7 +6,7 @@ use anthill_contracts::ports::actor_tree::{ActorKind, ActorRow, ActorState};
 use anthill_otp::strategy::SupervisorEvent;
 use ractor::{ActorCell, ActorStatus};
 
-/// Outlives the actor's restarts. Clones share it.
+/// A supervised actor's current cell and restart history, which outlive its restarts. Clones share the same state.
 #[derive(Clone, Default)]
 pub(crate) struct Vitals(Arc<Mutex<Record>>);
 
@@ -15,7 +15,7 @@ struct Record {
     cell: Option<ActorCell>,
     restarts: u32,
     last_cause: Option<String>,
-    /// The cause of a crash that was asked for. ractor reports only a kill.
+    /// The cause of an injected crash. `ractor` itself reports only that the actor was killed.
     asked: Option<String>,
 }
 
@@ -45,7 +45,7 @@ impl Vitals {
         }
     }
 
-    /// Kills the actor. Returns false if it is not running.
+    /// Kills the actor. Returns `false` if it is not running.
     pub(crate) fn crash(&self, cause: String) -> bool {
         let mut record = self.record();
         let Some(cell) = record.cell.take_if(|cell| is_alive(cell)) else {
@@ -56,7 +56,8 @@ impl Vitals {
         true
     }
 
-    /// Returns the actor's row. Its id is its name after that of its node or job.
+    /// Returns the actor's row in the live supervision tree. Its ID is `owner:name`, in which `owner` is the node or
+    /// job.
     pub(crate) fn row(
         &self,
         depth: usize,

@@ -1,9 +1,9 @@
-//! Watching a job: every durable frame in order, and pieces of answers as they are written.
+//! Watching a job: every durable frame in order, and model output as it is streamed.
 //!
-//! A lead publishes only how far its journal is durable; watchers read the frames themselves from the store, each page once
-//! for all of them. So a slow watcher slows nothing, misses nothing, and can begin at any frame. Pieces of answers are for
-//! live views: they are dropped for watchers that do not keep up. What waits for the end alone is not woken by frames, of which
-//! a run of one agent has dozens.
+//! A lead publishes only the sequence number of its last durable frame. Watchers read the frames from the store
+//! themselves, and share each page that is read. A slow watcher therefore slows nothing down, misses nothing, and can
+//! start at any frame. Streamed deltas are only for live views, and are dropped for watchers that lag. A task that only
+//! waits for the end is not woken by frames, of which even a single agent's run has dozens.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -27,16 +27,16 @@ pub use anthill_contracts::job::run::{JobEnd, JobUpdate};
 
 mod pages;
 
-/// Pieces of answers that may wait for a slow watcher.
+/// Maximum number of streamed deltas buffered for a slow watcher.
 const LIVE_MAX: usize = 256;
 
-/// The same for a plain call of the model endpoint.
+/// Like [`LIVE_MAX`], but for a plain call of the model endpoint.
 const CALL_LIVE_MAX: usize = 16;
 
-/// Least time between two reads of a paced watcher.
+/// Minimum interval between two reads by a paced watcher.
 const PACE: Duration = Duration::from_millis(25);
 
-/// How far a job is.
+/// The published state of a run.
 #[derive(Debug, Clone, Default)]
 struct Progress {
     seq: u64,
@@ -44,15 +44,15 @@ struct Progress {
     gone: bool,
 }
 
-/// The publishing side of one job.
+/// The publishing side of a run's progress.
 #[derive(Debug, Clone)]
 pub(crate) struct JobProgress {
     progress: watch::Sender<Progress>,
-    /// Changes behind the progress when the run has ended, and when nothing of it lives any more.
+    /// Notified after `progress` is updated, but only when the run ends and when it is cleaned up.
     ending: watch::Sender<()>,
     live: broadcast::Sender<(TaskId, ModelDelta)>,
     pages: CommonPages,
-    /// How often a frame was durable or a piece of an answer was written.
+    /// Counts progress events, such as durable frames and streamed deltas.
     signs: Arc<AtomicU64>,
 }
 
@@ -63,7 +63,8 @@ impl Default for JobProgress {
 }
 
 impl JobProgress {
-    /// Returns the progress of a job. The queue of live text is allocated whole, and a plain call's client has a stream of its own.
+    /// Creates the progress channels for a job. The delta queue is allocated up front, so a plain call gets a small
+    /// one: its client has a separate stream.
     pub(crate) fn of(job_id: JobId) -> Self {
         Self::with_backlog(if job_id.is_call() { CALL_LIVE_MAX } else { LIVE_MAX })
     }
@@ -83,14 +84,14 @@ impl JobProgress {
 }
 
 impl JobProgress {
-    /// Says that everything up to this frame is durable.
+    /// Publishes that all frames up to `seq` are durable.
     pub(crate) fn durable(&self, seq: u64) {
         self.signs.fetch_add(1, Ordering::Relaxed);
         self.progress
             .send_modify(|progress| progress.seq = progress.seq.max(seq));
     }
 
-    /// Says that the run has ended. The first end stands.
+    /// Publishes the run's outcome. The first outcome wins.
     pub(crate) fn ended(&self, end: JobEnd) {
         self.progress.send_modify(|progress| {
             progress.end.get_or_insert(end);
@@ -98,30 +99,31 @@ impl JobProgress {
         self.ending.send_replace(());
     }
 
-    /// Says that nothing of the run lives any more, so that another one may begin.
+    /// Publishes that the run is cleaned up, so that another may start.
     pub(crate) fn gone(&self) {
         self.progress.send_modify(|progress| progress.gone = true);
         self.ending.send_replace(());
     }
 
-    /// Passes a piece of an answer on to the watchers.
+    /// Broadcasts a streamed delta to the watchers.
     pub(crate) fn live(&self, task_id: TaskId, delta: ModelDelta) {
         self.signs.fetch_add(1, Ordering::Relaxed);
-        // Having no watcher is the usual case.
+        // Usually there is no watcher, so ignore the error.
         let _ = self.live.send((task_id, delta));
     }
 
-    /// A number that rises whenever the run writes something.
+    /// Returns a counter that increases whenever the run writes a frame or streams a delta.
     pub(crate) fn signs(&self) -> u64 {
         self.signs.load(Ordering::Relaxed)
     }
 
-    /// How the run has ended, if it has.
+    /// Returns the run's outcome if it has ended.
     pub(crate) fn end_now(&self) -> Option<JobEnd> {
         self.progress.borrow().end.clone()
     }
 
-    /// Returns a check of whether the run has ended before its job. It keeps nothing else of the run alive.
+    /// Returns a function that checks whether the run ended without finishing its job. It keeps nothing else of the run
+    /// alive.
     pub(crate) fn interruption(&self) -> Arc<dyn Fn() -> bool + Send + Sync> {
         let progress = self.progress.subscribe();
         Arc::new(move || {
@@ -133,20 +135,20 @@ impl JobProgress {
         })
     }
 
-    /// Waits until a frame is durable, or the run has ended.
+    /// Waits until the frame `seq` is durable, or the run has ended.
     pub(crate) async fn wait_durable(&self, seq: u64) {
         let mut progress = self.progress.subscribe();
-        // The sender lives in `self`.
+        // This cannot fail, because `self` owns the sender.
         let _ = progress
             .wait_for(|progress| progress.seq >= seq || progress.end.is_some())
             .await;
     }
 
-    /// Waits until nothing of the run lives any more.
+    /// Waits until the run is cleaned up.
     pub(crate) async fn wait_gone(&self) {
         let mut ending = self.ending.subscribe();
         while !self.progress.borrow().gone {
-            // The sender lives in `self`.
+            // This cannot fail, because `self` owns the sender.
             let _ = ending.changed().await;
         }
     }
@@ -158,7 +160,7 @@ impl JobProgress {
             if let Some(end) = self.end_now() {
                 return end;
             }
-            // The sender lives in `self`.
+            // This cannot fail, because `self` owns the sender.
             let _ = ending.changed().await;
         }
     }
@@ -172,15 +174,15 @@ pub struct JobWatch {
     ending: watch::Receiver<()>,
     live: broadcast::Receiver<(TaskId, ModelDelta)>,
     common: CommonPages,
-    /// None until it reads: one that waits for the end alone keeps nothing in memory.
+    /// `None` until the first read, so a watcher that only waits for the end holds no pages in memory.
     pages: Option<Arc<Pages>>,
     next_seq: u64,
     read: VecDeque<Arc<SharedFrame>>,
     over: bool,
     is_paced: bool,
-    /// Ends when a paced watcher may read again.
+    /// Completes when a paced watcher may read again.
     pause: Option<Pin<Box<Sleep>>>,
-    /// The piece of an answer that ended the pause.
+    /// The streamed delta that interrupted the pause.
     piece: Option<(TaskId, ModelDelta)>,
 }
 
@@ -208,20 +210,20 @@ impl JobWatch {
         }
     }
 
-    /// Reads frames at most once per 25 ms, because each batch costs a wake-up and a write on both sides of a connection. The
-    /// first frame after a quiet time, pieces of answers and the end of the run are not delayed.
+    /// Limits reads to one per 25 ms, because each batch costs a wake-up and a write on both sides of a connection. The
+    /// first frame after an idle period, streamed deltas and the end of the run are not delayed.
     #[must_use]
     pub const fn paced(mut self) -> Self {
         self.is_paced = true;
         self
     }
 
-    /// Leaves out every frame before this one.
+    /// Skips all frames before `seq`.
     pub(crate) fn skip_to(&mut self, seq: u64) {
         self.next_seq = self.next_seq.max(seq);
     }
 
-    /// The next thing that happened; `None` after the end.
+    /// Returns the next update, or `None` after the run has ended.
     pub async fn next(&mut self) -> Result<Option<JobUpdate>, StoreError> {
         loop {
             if let Some(frame) = self.read.pop_front() {
@@ -241,10 +243,10 @@ impl JobWatch {
                 pages.turn().await;
                 self.read = pages.read(&*self.store, self.job_id, self.next_seq).await?;
                 if self.read.is_empty() {
-                    // It has ended, and was removed before this watcher came to its end.
+                    // The job ended and was deleted before this watcher caught up.
                     return Err(StoreError::NoJob { job_id: self.job_id });
                 }
-                // One that is catching up does not wait.
+                // A watcher that is still catching up does not pause.
                 if self.is_paced && self.next_seq + self.read.len() as u64 > self.progress.borrow().seq {
                     self.pause = Some(Box::pin(tokio::time::sleep(PACE)));
                 }
@@ -260,12 +262,12 @@ impl JobWatch {
         }
     }
 
-    /// Waits for the end of the run, whatever happens until then.
+    /// Waits for the end of the run, ignoring all updates.
     pub async fn end(&mut self) -> JobEnd {
         end_of(&self.progress, &mut self.ending).await
     }
 
-    /// The same for an owner that reads nothing else: pieces of answers would be held for it until then.
+    /// Like [`Self::end`], but consumes the watcher, so that no streamed deltas are buffered for it meanwhile.
     pub async fn into_end(mut self) -> JobEnd {
         drop(self.live);
         end_of(&self.progress, &mut self.ending).await
@@ -282,14 +284,14 @@ impl JobWatch {
         }
     }
 
-    /// Waits until there is more to read, or for a piece of an answer.
+    /// Waits for a new frame or a streamed delta.
     async fn wait(&mut self) -> Option<(TaskId, ModelDelta)> {
         match self.live.try_recv() {
             Ok(piece) => return Some(piece),
             Err(TryRecvError::Lagged(_)) => return None,
             Err(TryRecvError::Empty | TryRecvError::Closed) => {}
         }
-        // No frame has the last number that there is: a watcher that begins there waits for the end.
+        // No frame has the number `u64::MAX`, so a watcher that starts there waits only for the end.
         let news = if self.next_seq == u64::MAX {
             Either::Left(self.ending.changed())
         } else {
@@ -298,7 +300,7 @@ impl JobWatch {
         let piece = tokio::select! {
             biased;
             changed = news => {
-                // Without a sender nothing can follow, and the lead did not say why.
+                // The sender was dropped without an outcome, so nothing more can follow.
                 self.over = changed.is_err();
                 None
             }

@@ -1,8 +1,9 @@
-//! The copy of the facts in a cluster's database.
+//! The fact archive: the copy of all facts in a cluster's database.
 //!
-//! A batch goes to the archive first, then to the node's own store, and only then to its peers. The archive therefore has every
-//! stream without gaps, and records an outcome in the same transaction as the facts that count it. If another node has counted
-//! one of a batch's outcomes, the batch is stored nowhere and the actor restarts from its store.
+//! A batch is written to the archive first, then to the node's store, and only then sent to peers. The archive
+//! therefore has every stream without gaps, and records an outcome in the same transaction as the facts that count it.
+//! If another node has already counted one of a batch's outcomes, the batch is stored nowhere and the actor restarts
+//! from its store.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -28,22 +29,22 @@ use super::kept::{self, Kept};
 use super::pages::Pages;
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState};
 
-/// Facts that a running actor merges at once. Runs are served in between.
+/// The number of facts that a running actor merges per message, so that runs are served in between.
 const CHUNK_FACTS: usize = 500;
 
 /// A fact, and its signature if it has one.
 pub(super) type Signed = (Fact, Option<Proof>);
 
-/// A node's access to the fact archive of its cluster. Clones share the cursor.
+/// A node's client for its cluster's fact archive. Clones share the cursor.
 #[derive(Clone)]
 pub struct Archive {
     pub(super) facts: Arc<dyn FactArchive>,
     signatures: Arc<dyn Signatures>,
-    /// How far the node has read the archive.
+    /// The position up to which this node has read the archive.
     cursor: Arc<AtomicU64>,
 }
 
-/// The changes that go to the archive with the next batch.
+/// The changes to write to the archive with the next batch.
 #[derive(Default)]
 pub(super) struct Unarchived {
     facts: BTreeMap<Vec<u8>, Change>,
@@ -60,7 +61,7 @@ enum Change {
 }
 
 impl Archive {
-    /// Returns the access of a node that signs with these keys. `facts` should wait through outages.
+    /// Creates a client that signs with `signatures`. The `facts` handle should retry until an outage ends.
     pub fn new(facts: Arc<dyn FactArchive>, signatures: Arc<dyn Signatures>) -> Self {
         Self {
             facts,
@@ -83,12 +84,12 @@ impl Archive {
         counted.await.map_err(|error| unavailable(&error))
     }
 
-    /// Returns a receipt that any node issued to an external agent.
+    /// Looks up a receipt that any node issued to an external agent.
     pub(super) async fn receipt(&self, id: ReceiptId) -> Result<Option<ReceiptRow>, KnowledgeError> {
         self.facts.receipt(id).await.map_err(|error| unavailable(&error))
     }
 
-    /// Returns the facts that changed since a cursor, each stream in its order, and the next cursor.
+    /// Returns the facts that changed since `cursor`, sorted by stream and stamp, and the next cursor.
     async fn read(&self, cursor: u64) -> Result<(Vec<Signed>, u64), KnowledgeError> {
         let (rows, next) = self
             .facts
@@ -146,8 +147,8 @@ impl Archive {
 }
 
 impl KnowledgeState {
-    /// Merges the whole archive, and queues the facts that it lacks. Must precede the first write: a crash may have left the
-    /// node's last batch in the archive only.
+    /// Merges the whole archive, and queues the facts that it lacks. Must run before the first write, because a crash
+    /// may have left the node's last batch only in the archive.
     pub(super) async fn reconcile(&mut self) -> Result<(), KnowledgeError> {
         let Some(archive) = self.arguments.archive.clone() else {
             return Ok(());
@@ -169,7 +170,7 @@ impl KnowledgeState {
         Ok(())
     }
 
-    /// Merges facts of the archive. Earlier facts of their streams must have been merged.
+    /// Merges facts from the archive. The earlier facts of their streams must already be merged.
     pub(super) fn restore(&mut self, mut facts: Vec<Signed>) {
         // An imported fact has no signature, and its stream may have gaps.
         let signed = facts.iter().filter(|(_, proof)| proof.is_some());
@@ -203,7 +204,7 @@ impl KnowledgeState {
         self.keep(&received.written);
     }
 
-    /// Queues those of these facts that no other node stores in the archive: its own, and imported ones.
+    /// Queues the facts that no other node will archive: this node's own and imported ones.
     pub(super) fn archive_new(&mut self, facts: &[Fact]) {
         if self.arguments.archive.is_none() {
             return;
@@ -225,7 +226,7 @@ impl KnowledgeState {
             .insert(codec::key(fact), Change::Write(signed));
     }
 
-    /// Queues the removal of facts that were erased or have faded.
+    /// Queues the removal of facts that were erased or have decayed.
     pub(super) fn archive_removal(&mut self, facts: Vec<Fact>) {
         if self.arguments.archive.is_some() {
             let removals = facts
@@ -235,7 +236,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Queues the record that the outcome of a run is counted.
+    /// Queues a record that a run's outcome has been counted.
     pub(super) fn archive_outcome(&mut self, outcome: (JobId, ReceiptId)) {
         if self.arguments.archive.is_some() {
             self.unarchived.outcomes.push(outcome);
@@ -252,19 +253,20 @@ impl KnowledgeState {
         }
     }
 
-    /// Queues the deletion of such receipts.
+    /// Queues the deletion of external agents' receipts.
     pub(super) fn archive_forgotten(&mut self, receipts: &[ReceiptId]) {
         if self.arguments.archive.is_some() {
             self.unarchived.forgotten.extend(receipts);
         }
     }
 
-    /// Returns whether the archive has rejected a batch, so that memory is ahead of a store that still works.
+    /// Returns whether an archive write has failed, leaving memory ahead of a store that still works.
     pub(super) fn must_restart(&self) -> bool {
         self.arguments.archive.is_some() && self.failed == Some(KnowledgeError::Away)
     }
 
-    /// Returns the write of the queued changes, which has to succeed before their batch is committed.
+    /// Takes the queued changes and returns a future that archives them. It must succeed before their batch is
+    /// committed.
     pub(super) fn archiving(&mut self) -> impl Future<Output = Result<(), KnowledgeError>> + use<> {
         let archive = self.arguments.archive.clone();
         let changes = mem::take(&mut self.unarchived);
@@ -281,7 +283,7 @@ impl KnowledgeState {
 }
 
 impl KnowledgeHandle {
-    /// Merges the facts that reached the archive since the last call, for example those that a node stored just before it died.
+    /// Merges the facts archived since the last call, such as facts that a node stored just before it died.
     pub async fn catch_up(&self) -> Result<(), KnowledgeError> {
         let Some(archive) = &self.archive else {
             return Ok(());
@@ -297,8 +299,8 @@ impl KnowledgeHandle {
     }
 }
 
-/// Copies the facts of a store, its external receipts and the ids of its concluded runs into an archive, and returns the number of facts. Fails if the
-/// archive lacks one of them afterwards. It can be repeated, and does not change the store.
+/// Copies a store's facts, external receipts and concluded run ids into an archive, and returns the number of facts.
+/// Fails if a fact is missing from the archive afterwards. This is idempotent and does not modify the store.
 pub async fn archive_store(
     store: &dyn KnowledgeStore,
     archive: &dyn FactArchive,

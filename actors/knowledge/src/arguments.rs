@@ -1,4 +1,4 @@
-//! What the knowledge stands on: its store and clocks, its numbers, who makes embeddings, and who hears of guards.
+//! The dependencies and parameters of the knowledge actor.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,31 +11,30 @@ use anthill_signals::params::Params;
 use crate::archive::Archive;
 use crate::guards::GuardDesk;
 
-/// What the knowledge of a node needs.
+/// The startup arguments of the knowledge actor.
 #[derive(Clone)]
 pub struct KnowledgeArguments {
-    /// Where facts and receipts are kept.
+    /// The store for facts and receipts.
     pub store: Arc<dyn KnowledgeStore>,
-    /// Its clocks.
     pub clock: Arc<dyn Clock>,
-    /// The node's number in its facts, where the store does not hold one yet: drawn at random.
+    /// A random node number, used if the store does not have one yet.
     pub node: u64,
-    /// What is known from the start.
+    /// The built-in signals, which are available from the start.
     pub builtins: Arc<[Builtin]>,
-    /// The numbers of the layer.
+    /// The tuning parameters of the knowledge base.
     pub params: Params,
     /// Groups that this node's tenants have joined.
     pub groups: BTreeSet<u32>,
-    /// Who makes embeddings; without it words and runs of characters alone decide what fits a task.
+    /// The embedding model. Without one, signals are matched to tasks only by words and character n-grams.
     pub embedder: Option<Arc<dyn Embedder>>,
-    /// Where the guards that are in force are laid out for the executor; `None` where no tools are run.
+    /// The registry that publishes the active guards to the executor. `None` if no tools are run.
     pub guards: Option<Arc<GuardDesk>>,
     /// The fact archive of the node's cluster, if it has one.
     pub archive: Option<Archive>,
 }
 
 impl KnowledgeArguments {
-    /// The knowledge of this store, with the usual numbers and nothing known from the start.
+    /// Creates arguments with default parameters and no built-in signals.
     pub fn new(store: Arc<dyn KnowledgeStore>, clock: Arc<dyn Clock>, node: u64) -> Self {
         Self {
             store,

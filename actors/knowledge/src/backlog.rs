@@ -1,10 +1,10 @@
-//! Embeds stored texts before the actor takes its first request, if the model runs in this process.
+//! Embeds stored texts before the actor handles its first request, if the model runs in this process.
 //!
-//! A command without a daemon asks at once, so background batches would come too late for it.
+//! A command that runs without a daemon recalls immediately, so background batches would be too late for it.
 
 use super::{KnowledgeState, meaning};
 
-/// Limits the delay of a start to seconds. Background batches embed the rest.
+/// Limits the startup delay to a few seconds. Background batches embed the rest.
 const TEXTS_MAX: usize = 32_768;
 
 impl KnowledgeState {

@@ -1,4 +1,4 @@
-//! The versions of bundles that were withdrawn, and the lessons that only one version has shipped.
+//! Tracks withdrawn bundle versions, and the lessons that only a single version has shipped.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use anthill_signals::facts::codec::VERSION_END;
 
 use crate::ledger::Ledger;
 
-/// Key prefix of a withdrawn version; its key follows. The value says whether it has been unlearned.
+/// Key prefix of a withdrawn version, followed by the version's key. The value records whether it has been unlearned.
 const WITHDRAWN_KEY: &[u8] = &[0xff, b'w'];
-/// Key prefix of a shipped lesson; its id follows. The value is the version and the tenant.
+/// Key prefix of a shipped lesson, followed by its id. The value is the version and the tenant.
 const SHIPPED_KEY: &[u8] = &[0xff, b'p'];
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct BundleVersions {
 }
 
 impl BundleVersions {
-    /// Reads a stored row, and returns whether it belongs here.
+    /// Loads a stored row if it has one of this module's prefixes, and returns whether it did.
     pub(super) fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
         let value = value.get(1..).unwrap_or_default();
         if let Some(version) = key.strip_prefix(WITHDRAWN_KEY) {
@@ -50,7 +50,8 @@ impl BundleVersions {
         }
     }
 
-    /// Notes who has contributed a lesson. It belongs to a version only if that was the first, and nobody else follows.
+    /// Records the contributor of a lesson. A lesson belongs to a version only if that version contributed it first and
+    /// is its only contributor.
     pub(super) fn note(
         &mut self,
         lesson: SignalId,
@@ -82,7 +83,8 @@ impl BundleVersions {
     }
 }
 
-/// A value starts with [`VERSION_END`], so that an older program takes the row for a newer one's and not for damage.
+/// Serializes `value` after `prefix`. Row values use [`VERSION_END`] as the prefix, so that older releases treat the
+/// row as a newer format rather than as corrupt.
 fn encode(prefix: &[u8], value: &impl serde::Serialize) -> Vec<u8> {
     [
         prefix,

@@ -1,8 +1,9 @@
-//! The snapshots that running jobs read, and their rows in the store.
+//! The knowledge snapshots that running jobs read, and their persistence.
 //!
-//! A job's row names its [`Snapshot`]. The undo log that makes snapshots readable is written in the same batches as the facts, so
-//! a job that resumes after a crash reads what it read before. The number of snapshots, their age and the undo log are limited.
-//! The oldest snapshots are dropped first, and their jobs continue with current knowledge.
+//! A job's row identifies its [`Snapshot`]. The undo log that makes snapshots readable is written in the same batches
+//! as the facts, so a job that resumes after a crash reads the same data as before. The number of snapshots, their age
+//! and the size of the undo log are limited. The oldest snapshots are dropped first, and their jobs continue with
+//! current knowledge.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::knowledge::recall::Cut;
@@ -15,17 +16,17 @@ use crate::metrics;
 
 mod copies;
 
-/// Most jobs with a snapshot.
+/// Maximum number of jobs with a snapshot.
 const JOBS_MAX: usize = 1024;
 
-/// Most records of the undo log; each takes about 500 bytes of memory.
+/// Maximum number of undo log records. Each takes about 500 bytes of memory.
 const RECORDS_MAX: usize = 262_144;
 
-/// How long a snapshot is kept for a job that does not end.
+/// Maximum age of a snapshot, in case its job never ends.
 const AGE_MAX_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 impl KnowledgeState {
-    /// Restores the snapshots of an earlier process, and converts those of knowledge format 1.
+    /// Restores the snapshots of an earlier process, converting any in knowledge format 1.
     pub(super) fn restore_cuts(&mut self, stored: StoredCuts) {
         for (job_id, snapshot) in stored.snapshots {
             self.base.pin(&snapshot);
@@ -87,7 +88,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Releases the oldest snapshots until all limits hold.
+    /// Releases the oldest snapshots until all limits are met.
     pub(super) fn drop_overdue(&mut self) {
         let now = self.now();
         while let Some((at, job_id)) = self
@@ -107,7 +108,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Adds the changes of the undo log to the next batch, which also has the facts that caused them.
+    /// Adds the undo log's changes to the next batch, which also contains the facts that caused them.
     pub(super) fn keep_history(&mut self) {
         for (key, earlier) in self.base.history().take_unsaved() {
             self.ledger

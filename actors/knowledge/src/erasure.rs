@@ -1,4 +1,4 @@
-//! Erases lessons, and their copies in receipts.
+//! Erasure of lessons and of their copies in receipts.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,11 @@ use super::archive::unavailable;
 use super::pages::Pages;
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, kept};
 
-/// Work on the actor's state.
+/// A closure that runs on the actor's state.
 pub(super) type Visit = Box<dyn FnOnce(&mut KnowledgeState) + Send>;
 
 impl KnowledgeHandle {
-    /// Runs a function on the knowledge, and returns its result when that and its facts are durable.
+    /// Runs `work` on the knowledge base, and returns its result once the facts that it produced are durable.
     pub(super) async fn visit<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut KnowledgeBase, u64) -> (T, Vec<Fact>) + Send + 'static,
@@ -33,24 +33,24 @@ impl KnowledgeHandle {
         result.await.map_err(|_| KnowledgeError::Away)
     }
 
-    /// Returns the jobs of which a lesson or a task is stored.
+    /// Returns the jobs that have a stored lesson or task.
     pub async fn teachers(&self) -> Result<BTreeSet<JobId>, KnowledgeError> {
         self.visit(|base, _| (base.teachers(), Vec::new())).await
     }
 
-    /// Returns the signals that an erasure would remove.
+    /// Returns the signals that [`Self::erase`] would remove.
     pub async fn taught_by(&self, teachers: Teachers) -> Result<BTreeSet<SignalId>, KnowledgeError> {
         self.visit(move |base, _| (base.taught_by(&teachers), Vec::new()))
             .await
     }
 
-    /// Erases them, and this node's copies of the teachers' tasks.
+    /// Erases the signals that only the selected jobs have taught, and this node's copies of those jobs' tasks.
     pub async fn erase(&self, teachers: Teachers) -> Result<(), KnowledgeError> {
         self.visit(move |base, now| ((), base.erase(&teachers, now)))
             .await
     }
 
-    /// Evicts the lessons that still have such a task from another node.
+    /// Evicts the lessons that another node still links to a task of the selected jobs.
     pub async fn erase_orphaned_tasks(&self, teachers: Teachers) -> Result<(), KnowledgeError> {
         self.visit(move |base, now| ((), base.erase_orphaned_tasks(&teachers, now)))
             .await
@@ -61,12 +61,12 @@ impl KnowledgeHandle {
         self.call(|reply| KnowledgeMessage::GetErased { reply }).await
     }
 
-    /// Returns the marks of the erasures of tasks, here or on a peer. The withdrawal of those tasks is durable by then.
+    /// Returns the markers of task erasures on this node and its peers, once the removal of those tasks is durable.
     pub async fn task_erasures(&self) -> Result<TaskErasures, KnowledgeError> {
         self.visit(|base, _| (base.task_erasures(), Vec::new())).await
     }
 
-    /// Returns the recalls of outside agents of which this node has a receipt or a lesson, by their job IDs.
+    /// Returns the job IDs of the external agents' recalls for which this node has a receipt or a lesson.
     pub async fn recalls(&self, tenant: Option<&TenantId>) -> Result<BTreeSet<JobId>, KnowledgeError> {
         let number = tenant.map(Origin::tenant_number);
         let mut recalls = self
@@ -87,8 +87,8 @@ impl KnowledgeHandle {
         Ok(recalls)
     }
 
-    /// Removes erased signals from this node's receipts, and deletes all receipts of erased work. The archive's copies of such
-    /// receipts are deleted.
+    /// Removes erased signals from this node's receipts, and deletes the receipts that `work` covers. In the archive,
+    /// both kinds of receipt are deleted.
     pub async fn clear_receipts(&self, work: Option<&Teachers>) -> Result<(), KnowledgeError> {
         let erased = self.erased().await?;
         if erased.is_empty() && work.is_none() {
@@ -139,7 +139,7 @@ impl KnowledgeHandle {
     }
 }
 
-/// Returns the row of a receipt without erased signals, if it has any.
+/// Returns the receipt's row with the erased signals removed, or `None` if it contains none.
 fn without(mut receipt: Receipt, erased: &ErasedSignals) -> Option<ReceiptRow> {
     let tenants = [None, Some(Origin::tenant_number(&receipt.tenant))];
     let before = receipt.exposures.len();

@@ -1,11 +1,12 @@
-//! The exchange of facts with other nodes: the gossip machine with its timer, over whatever carries its messages.
+//! Replication of facts between nodes: drives the gossip state machine over a transport.
 //!
-//! What arrives goes through the knowledge base like everything else, and is kept like everything else. What this node has
-//! written is told when it is durable, in whatever message: see [`anthill_gossip::outgoing`]. The actor sees to that, because
-//! it writes before there is an exchange.
+//! Incoming facts pass through the knowledge base and are persisted like any others. Facts written by this node are
+//! sent only once they are durable, in any kind of message; see [`anthill_gossip::outgoing`]. The actor enforces this,
+//! because it may write before replication has started.
 //!
-//! Who the peers are, and for whom this node works, stands in the [`Fleet`] that the actor shares with its handle. Rejected:
-//! to mail that to the actor. One that is started again would know no peer, and mail can be dropped where much arrives.
+//! The peers and this node's tenants are stored in the [`Fleet`], which the actor shares with its handle. They are not
+//! sent to the actor as messages, because a restarted actor would know no peers, and messages can be dropped under
+//! load.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,32 +22,31 @@ use tokio::sync::watch;
 
 use crate::metrics;
 
-/// What a node needs to exchange facts.
+/// The dependencies of replication.
 #[derive(Clone)]
 pub struct ExchangeArguments {
-    /// Carries the messages.
     pub transport: Arc<dyn Transport>,
-    /// Signs what this node has written, and knows what others have.
+    /// Signs this node's facts and verifies the facts of other nodes.
     pub signatures: Arc<dyn Signatures>,
 }
 
-/// What the exchange and the links of a node tell each other. It outlives the actor.
+/// State shared between the replicator and the node's peer links. It outlives the actor.
 #[derive(Clone, Default)]
 pub(super) struct Fleet {
-    /// The number of this node; 0 until the actor has started.
+    /// This node's number, or 0 until the actor has started.
     pub(super) node: Arc<AtomicU64>,
-    /// The nodes to which links lead, by number.
+    /// The connected peers, by node number.
     pub(super) peers: watch::Sender<BTreeMap<u64, PeerCard>>,
-    /// This node, as its peers are to know it.
+    /// The description of this node that its peers receive.
     pub(super) card: watch::Sender<PeerCard>,
-    /// Facts that each peer has written and this node lacks.
+    /// For each peer, the number of its facts that this node lacks.
     pub(super) lags: watch::Sender<BTreeMap<u64, u64>>,
-    /// What the exchange needs; `None` as long as the node is alone.
+    /// The dependencies of replication, or `None` until the node joins a fleet.
     pub(super) exchange: watch::Sender<Option<ExchangeArguments>>,
 }
 
 impl Fleet {
-    /// The node works for these tenants, too.
+    /// Adds to the tenants that this node serves.
     pub(super) fn work_for(&self, tenants: impl IntoIterator<Item = u128>) {
         self.card.send_if_modified(|card| {
             let before = card.tenants.len();
@@ -56,15 +56,15 @@ impl Fleet {
     }
 }
 
-/// What others tell the exchange.
+/// An input to the replicator.
 pub(super) enum Word {
-    /// A message of a peer has arrived.
+    /// A message from a peer.
     Arrived { from: u64, message: Vec<u8> },
-    /// A round is due.
+    /// A gossip round is due.
     Round,
 }
 
-/// The exchange of one node.
+/// Replicates one node's facts with its peers.
 pub(super) struct Exchange {
     gossip: Gossip,
     transport: Arc<dyn Transport>,
@@ -73,7 +73,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// The exchange of the node with this number; `seed` is another one at each start.
+    /// Creates the replicator for `node`. `seed` must differ at each start.
     pub(super) fn new(
         arguments: ExchangeArguments,
         node: u64,
@@ -86,7 +86,7 @@ impl Exchange {
             .send_modify(|card| (card.node, card.groups) = (node, groups));
         let me = Peer::from(fleet.card.borrow().clone());
         let mut peers = fleet.peers.subscribe();
-        // Those that an actor before this one knew are news to this one.
+        // After a restart, the new replicator must learn the existing peers.
         peers.mark_changed();
         Self {
             gossip: Gossip::new(Config::new(me, seed)).signed(arguments.signatures),
@@ -96,8 +96,8 @@ impl Exchange {
         }
     }
 
-    /// Does what a word asks for; answers the facts to be kept, and messages for [`Exchange::carry`] as soon as everything is
-    /// durable that this node has written.
+    /// Handles an input. Returns the facts to persist, and the messages to pass to [`Exchange::carry`] once all of this
+    /// node's writes are durable.
     pub(super) fn on(&mut self, word: Word, base: &mut KnowledgeBase, now: u64) -> (Vec<Fact>, Vec<Message>) {
         self.meet(base);
         let output = match word {
@@ -124,12 +124,12 @@ impl Exchange {
         (output.news, output.sends)
     }
 
-    /// Time until the next round.
+    /// Returns the delay until the next round.
     pub(super) fn pause(&mut self) -> Duration {
         Duration::from_millis(self.gossip.pause_ms())
     }
 
-    /// Sends what was held up by a batch that is durable now, and the facts of this node in it.
+    /// Sends the messages that waited for a batch to become durable, and pushes this node's new facts from that batch.
     pub(super) fn release(&mut self, base: &KnowledgeBase, batch: Pending) {
         let Pending { fresh, sends } = batch;
         self.carry(sends);
@@ -140,19 +140,19 @@ impl Exchange {
         }
     }
 
-    /// Goes by the tenants and the peers that there are now. Tenants come before anything is sent: a signal of one that this
-    /// node does not know to work for would leave before it has helped.
+    /// Updates the gossip state with the current tenants and peers. This must precede any send: a signal of a tenant
+    /// that is not yet known to be local would be shared before it has proved useful.
     fn meet(&mut self, base: &KnowledgeBase) {
         self.fleet.work_for(base.tenant_numbers());
         self.gossip.work_for(&self.fleet.card.borrow().tenants);
-        // This end holds a sender, too, so the channel is never closed.
+        // `self` also holds a sender, so the channel never closes.
         if self.peers.has_changed().unwrap_or(false) {
             let cards = self.peers.borrow_and_update().clone();
             self.gossip.meet(cards);
         }
     }
 
-    /// Tells how far behind its peers this node is, where that has changed.
+    /// Publishes how far this node lags behind each peer, if that has changed.
     fn tell_lags(&self, base: &KnowledgeBase) {
         let lags = self.gossip.lags(base.replica());
         self.fleet.lags.send_if_modified(|told| {
@@ -162,7 +162,6 @@ impl Exchange {
         });
     }
 
-    /// Sends messages.
     pub(super) fn carry(&self, messages: Vec<Message>) {
         for Message { to, bytes } in messages {
             metrics::knowledge_bytes("out", bytes.len());

@@ -1,7 +1,8 @@
-//! Recalls, outcomes and proposals of agents that run outside of any job.
+//! Recalls, outcomes and proposals of external agents, which run outside any job.
 //!
-//! The handle reads the receipt from the store, so the actor decides from memory. What it read may be out of date by then: the
-//! list of open receipts decides whether an outcome counts. In a cluster the archive does, which accepts one outcome per receipt.
+//! The handle loads the receipt from the store, so that the actor can decide from memory. The loaded receipt may be
+//! stale by then, so the list of open receipts determines whether an outcome counts. In a cluster the archive
+//! determines this, by accepting only one outcome per receipt.
 
 use std::sync::atomic::Ordering;
 
@@ -20,24 +21,20 @@ use anthill_signals::choice::retrieval::Vector;
 use super::verdicts::{StoredRun, Teaching};
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept, meaning};
 
-/// A lesson that a job of reflection or consolidation wrote.
+/// A lesson produced by a reflection or consolidation job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrittenLesson {
-    /// The job.
     pub job_id: JobId,
-    /// Its tenant.
     pub tenant: TenantId,
-    /// The kind of task.
+    /// The kind of task that the lesson applies to.
     pub scope: ScopePath,
-    /// Advice or warning.
     pub polarity: Polarity,
-    /// The lesson.
     pub text: String,
-    /// The lessons that it restates, whose scope and polarity it then has.
+    /// The lessons that this one restates. If there are any, it inherits their scope and polarity.
     pub parents: Vec<SignalId>,
-    /// The lesson that it corrects or refines.
+    /// The lesson that this one corrects or refines.
     pub supersedes: Option<SignalId>,
-    /// The redacted task that taught it; empty if there is none.
+    /// The redacted task that the lesson came from, or an empty string.
     pub task: String,
 }
 
@@ -70,11 +67,11 @@ pub(super) enum ExternalMessage {
 #[derive(Clone, Copy)]
 struct Proposer<'a> {
     name: &'a str,
-    /// Whether it is a checker, or a checker has reported on its task.
+    /// Whether the caller is a checker, or a checker has reported on its task.
     is_checked: bool,
 }
 
-/// A stored receipt.
+/// A receipt loaded from the store or the archive.
 pub(super) struct Found {
     run: StoredRun,
     is_counted: bool,
@@ -83,9 +80,9 @@ pub(super) struct Found {
 }
 
 impl KnowledgeHandle {
-    /// Chooses lessons for an external agent. Returns when the receipt is durable.
+    /// Selects lessons for an external agent. Returns once the receipt is durable.
     ///
-    /// If `repeats` is a receipt of the same caller for the same kind of task, that is returned instead.
+    /// If `repeats` names a receipt of the same caller for the same kind of task, that receipt is returned instead.
     pub async fn recall_external(
         &self,
         recall: ExternalRecall,
@@ -160,13 +157,13 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Adds a lesson that a job wrote. Adding it again changes nothing.
+    /// Adds a lesson that a job produced. This is idempotent.
     pub async fn learn(&self, lesson: WrittenLesson) -> Result<SignalId, KnowledgeError> {
         let lesson = Box::new(lesson);
         self.send(|reply| ExternalMessage::Learn { lesson, reply }).await
     }
 
-    /// Returns whether the node has a cluster's archive, in which it finds the receipts of all nodes.
+    /// Returns whether the node uses a cluster's archive, and can thus find the receipts of all nodes.
     pub const fn shares_receipts(&self) -> bool {
         self.archive.is_some()
     }
@@ -187,7 +184,7 @@ impl KnowledgeHandle {
     }
 
     async fn find(&self, id: ReceiptId) -> Result<Option<Found>, KnowledgeError> {
-        // The receipt of a job is counted by its job alone.
+        // Only the job itself may report on a job's receipt.
         if !id.is_external() {
             return Ok(None);
         }
@@ -334,7 +331,7 @@ impl KnowledgeState {
                 } else {
                     self.count(receipt, &call.caller, score_milli, class, used)
                 };
-                // Another node may have counted it while this one was unreachable.
+                // Another node may have counted the outcome while this node was unreachable.
                 if matches!(counting, Counting::Counted | Counting::Duplicate) {
                     self.open.close(receipt, cost_micro, &mut self.ledger);
                 }
@@ -442,7 +439,7 @@ impl KnowledgeState {
         let (is_admitted, retractions) = self.base.screen(&credited, reporter, &outcome);
         for (retracted, facts) in retractions {
             self.keep(&facts);
-            // A later verdict must not subtract it again.
+            // A later verdict must not subtract the retracted outcome again.
             self.store_revision(retracted, kept::ConclusionRow::default());
         }
         if !is_admitted {
@@ -517,7 +514,7 @@ impl KnowledgeState {
     }
 }
 
-/// Returns a lesson that a request names and its receipt did not show.
+/// Returns the first lesson that the request names but the receipt did not show, if any.
 fn not_shown(request: &ReceiptRequest, receipt: &Receipt) -> Option<SignalId> {
     let named = match request {
         ReceiptRequest::Outcome { used, .. } => used.as_deref()?,

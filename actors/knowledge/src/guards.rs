@@ -1,12 +1,15 @@
-//! The guard desk: what the executor asks before a tool call runs.
+//! The guard registry, which the executor consults before each tool call.
 //!
-//! The knowledge writes the guards that are in force, the executor reads them; neither waits for the other, and a node
-//! whose knowledge is away goes on with the guards that it has. What probes have shown is no fact and stays on this
-//! node; the knowledge keeps it beside its facts, for a process that runs one job would never live to see the end of a
-//! cool-down. Rejected: asking the knowledge's actor at each call, for then no tool runs while it is busy.
+//! The knowledge actor publishes the active guards and the executor reads them. Neither waits for the other, and if the
+//! actor is unavailable, the node continues with the guards that it has. The executor does not query the actor for each
+//! call, because no tool could then run while the actor is busy.
 //!
-//! Where guards may block, the desk hears how calls of bundles' tools end. A tool that gives no answer again and again is an
-//! [outage](anthill_signals::choice::outage), which the knowledge fetches here and tells to the other nodes.
+//! Probe results are not facts and stay on this node. The actor persists them alongside its facts, because a process
+//! that runs a single job would exit before a cool-down ends.
+//!
+//! If guards may block, the registry also observes the results of calls to bundle tools. A tool that repeatedly fails
+//! to respond has an [outage](anthill_signals::choice::outage), which the actor collects from here and replicates to
+//! other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,32 +30,33 @@ use anthill_signals::choice::outage::{Outage, ToolHealth};
 
 use crate::metrics;
 
-/// Most tenants whose guards are held.
+/// Maximum number of tenants whose guards are loaded.
 const TENANTS_MAX: usize = 1024;
 
-/// Most breakers that outlive their process.
+/// Maximum number of persisted breakers.
 const BREAKERS_MAX: usize = 65_536;
 
-/// Most outages that wait for the knowledge. One beyond is found again, for its tool still gives no answer.
+/// Maximum number of outages waiting for the knowledge actor. A dropped one is detected again, because its tool still
+/// does not respond.
 const OUTAGES_MAX: usize = 256;
 
-/// The guards of a node, shared by its executor and its knowledge.
+/// The active guards of a node, shared by the executor and the knowledge actor.
 pub struct GuardDesk {
     mode_max: GuardMode,
     clock: Arc<dyn Clock>,
-    /// The wall clock when the monotonic one began, in milliseconds since 1970.
+    /// The wall time at which the monotonic clock was zero, in Unix milliseconds.
     epoch: u64,
     books: RwLock<BTreeMap<u128, Arc<GuardBook>>>,
     breakers: Mutex<BTreeMap<u128, Breakers>>,
-    /// Tenants that have called tools: their books are wanted even where this node has learned nothing for them.
+    /// Tenants that have called tools. They need guards even if this node has learned nothing for them.
     callers: Mutex<BTreeSet<u128>>,
-    /// The breakers as the knowledge has last heard of them, by tenant and guard.
+    /// The breakers as last reported to the knowledge actor, by tenant and guard.
     heard: Mutex<BTreeMap<(u128, SignalId), Breaker>>,
-    /// Whether a breaker may have changed since.
+    /// Whether a breaker may have changed since the last report.
     is_dirty: AtomicBool,
-    /// How the last calls of bundles' tools have ended.
+    /// The results of recent calls to bundle tools.
     health: Mutex<ToolHealth>,
-    /// What the knowledge has not heard of yet, by tenant.
+    /// Outages that the knowledge actor has not collected yet, by tenant.
     outages: Mutex<BTreeSet<(u128, Outage)>>,
 }
 
@@ -64,18 +68,19 @@ impl fmt::Debug for GuardDesk {
     }
 }
 
-/// A call that guards have let through. Dropped without a word, as by a tool that panics, it counts as failed.
+/// A call that guards let through as a probe. If it is dropped without a result, such as when the tool panics, it
+/// counts as failed.
 struct Probe {
     desk: Arc<GuardDesk>,
     tenant: u128,
     signals: Vec<SignalId>,
     ok: bool,
-    /// Whether it was answered, be it with a refusal.
+    /// Whether the tool responded, even with an error.
     is_answered: bool,
 }
 
 impl Probe {
-    /// The call has ended.
+    /// Records the call's result.
     fn end(mut self, output: &ToolOutput) {
         self.ok = output.ok;
         self.is_answered = !output.is_unknown;
@@ -88,16 +93,16 @@ impl Drop for Probe {
     }
 }
 
-/// A call of a bundle's tool, of which the desk is to hear how it ends.
+/// Observes a call to a bundle tool, to detect outages.
 struct Watch {
     desk: Arc<GuardDesk>,
-    /// The tenant, and what the tool is pinned by.
+    /// The tenant, and the digest that identifies the tool's definition.
     tool: (u128, Digest),
     name: String,
 }
 
 impl Watch {
-    /// The call has ended. A refusal says nothing of its tool.
+    /// Records the call's result. An error response does not affect the tool's health.
     fn end(self, output: &ToolOutput) {
         let now = self.desk.now();
         let mut health = self.desk.health.lock().unwrap_or_else(PoisonError::into_inner);
@@ -116,7 +121,7 @@ impl Watch {
         let (tenant, address) = self.tool;
         let mut outages = self.desk.outages.lock().unwrap_or_else(PoisonError::into_inner);
         if outages.len() < OUTAGES_MAX {
-            // Other nodes compare its hour with the time of day.
+            // Use the wall clock, because other nodes compare the outage's hour with their own.
             let outage = Outage::found(self.name, address, self.desk.clock.now().0);
             outages.insert((tenant, outage));
         }
@@ -143,7 +148,7 @@ impl Guards for GuardDesk {
 }
 
 impl GuardDesk {
-    /// A desk without guards; none of them will go further than `mode_max`.
+    /// Creates an empty registry. No guard will be stricter than `mode_max`.
     pub fn new(mode_max: GuardMode, clock: Arc<dyn Clock>) -> Self {
         let elapsed = u64::try_from(clock.mono().as_millis()).unwrap_or(u64::MAX);
         Self {
@@ -231,8 +236,8 @@ impl GuardDesk {
         }
     }
 
-    /// A tenant's run is about to begin. True where its guards have to be laid out first: this node has learned nothing
-    /// for it by itself, and what came from elsewhere must hold for the first call, too.
+    /// Registers a tenant whose run is about to start. Returns `true` if its guards must be published first: this node
+    /// has learned nothing for the tenant itself, but guards from elsewhere must apply from the first call.
     pub fn expect(&self, tenant: u128) -> bool {
         if self.book(tenant).is_some() {
             return false;
@@ -244,14 +249,14 @@ impl GuardDesk {
         callers.contains(&tenant)
     }
 
-    /// Takes over what the knowledge says now.
+    /// Rebuilds the guards of all known tenants from the knowledge base.
     pub fn refresh(&self, base: &KnowledgeBase, now: u64) {
         let callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
         let known = callers
             .iter()
             .copied()
             .chain(base.tenant_numbers())
-            // A job that is resumed asks for nothing again, and calls tools all the same.
+            // A resumed job calls tools without recalling again.
             .chain(base.replica().origins().map(|origin| origin.tenant));
         let tenants = first_tenants(known);
         drop(callers);
@@ -260,7 +265,7 @@ impl GuardDesk {
         }
     }
 
-    /// Puts a tenant's guards in force. Guards that are there still keep what their probes have shown.
+    /// Replaces a tenant's guards. Guards that remain keep their breaker state.
     pub fn replace(&self, tenant: u128, book: GuardBook) {
         let mut breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(breakers) = breakers.get_mut(&tenant) {
@@ -272,20 +277,20 @@ impl GuardDesk {
         books.insert(tenant, Arc::new(book));
     }
 
-    /// The guards that are in force for a tenant.
+    /// Returns a tenant's active guards.
     pub fn book(&self, tenant: u128) -> Option<Arc<GuardBook>> {
         let books = self.books.read().unwrap_or_else(PoisonError::into_inner);
         books.get(&tenant).cloned()
     }
 
-    /// What the probes of a guard have shown; `None` where it has not blocked yet.
+    /// Returns a guard's breaker, or `None` if the guard has not blocked a call yet.
     pub fn breaker(&self, tenant: u128, signal: SignalId) -> Option<Breaker> {
         let breakers = self.breakers.lock().unwrap_or_else(PoisonError::into_inner);
         breakers.get(&tenant)?.get(signal).copied()
     }
 
-    /// Takes over what an earlier process has kept; a breaker that has moved since keeps its own state. A probe that was
-    /// under way died with its process.
+    /// Restores the breakers that an earlier process stored, without overwriting any that already exist. Probes that
+    /// were in flight are discarded.
     pub fn restore(&self, kept: impl IntoIterator<Item = ((u128, SignalId), Breaker)>) {
         let now = self.now();
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
@@ -295,7 +300,7 @@ impl GuardDesk {
             let of_tenant = breakers.entry(tenant).or_default();
             if of_tenant.get(signal).is_none() {
                 *of_tenant.of(signal) = Breaker {
-                    // A wall clock that was put back must not close a guard for longer than a cool-down.
+                    // If the wall clock was set back, the guard must still not block for longer than one cool-down.
                     blocked_since: breaker.blocked_since.map(|since| since.min(now)),
                     probing_since: None,
                     ..breaker
@@ -305,7 +310,7 @@ impl GuardDesk {
         self.is_dirty.store(true, Ordering::Release);
     }
 
-    /// The breakers that have changed since this was asked last; `None` for one whose guard is gone.
+    /// Returns the breakers that changed since the last call, with `None` for a guard that was removed.
     pub fn changed(&self) -> Vec<((u128, SignalId), Option<Breaker>)> {
         if !self.is_dirty.swap(false, Ordering::AcqRel) {
             return Vec::new();
@@ -333,7 +338,7 @@ impl GuardDesk {
         changed
     }
 
-    /// Tools that have been found to give no answer since this was asked last, by tenant.
+    /// Returns the outages detected since the last call, by tenant.
     pub fn outages(&self) -> BTreeSet<(u128, Outage)> {
         mem::take(&mut *self.outages.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -345,7 +350,7 @@ impl GuardDesk {
         let Some(breakers) = breakers.get_mut(&probe.tenant) else {
             return;
         };
-        // A tool that refuses a call has answered, and an outage says no more than that it does not.
+        // An outage only claims that the tool does not respond, so even an error response disproves it.
         let is_outage = |signal: SignalId| {
             let mut entries = book.iter().flat_map(|book| book.entries());
             entries.any(|entry| entry.signal == signal && entry.outage.is_some())
@@ -361,14 +366,15 @@ impl GuardDesk {
         self.is_dirty.store(true, Ordering::Release);
     }
 
-    /// Cool-downs are windows, so a jump of the wall clock must not end them; but they last longer than a process.
+    /// Returns the monotonic time as Unix milliseconds. Cool-downs must ignore wall clock jumps, but also outlast the
+    /// process.
     fn now(&self) -> u64 {
         let elapsed = u64::try_from(self.clock.mono().as_millis()).unwrap_or(u64::MAX);
         self.epoch.saturating_add(elapsed)
     }
 }
 
-/// The first tenants that come up, as many as there is room for; one that comes up again takes none.
+/// Returns the first [`TENANTS_MAX`] distinct tenants.
 fn first_tenants(numbers: impl Iterator<Item = u128>) -> BTreeSet<u128> {
     let mut tenants = BTreeSet::new();
     for tenant in numbers {
@@ -380,7 +386,7 @@ fn first_tenants(numbers: impl Iterator<Item = u128>) -> BTreeSet<u128> {
     tenants
 }
 
-/// A number that depends on the call alone, so that a repeated call is judged alike.
+/// Returns a pseudo-random number derived from the call's id, so that a repeated call gets the same verdict.
 pub fn chance(context: &ToolContext) -> u64 {
     let [first, second] = [0, 8].map(|from| {
         let mut word = [0; 8];

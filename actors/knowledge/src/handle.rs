@@ -1,4 +1,4 @@
-//! The way to the knowledge: calls with a deadline, to whichever actor lives behind the handle.
+//! The handle to the knowledge actor, which makes calls with a timeout and survives actor restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,41 +23,41 @@ use super::exchange::Fleet;
 use super::question::Question;
 use super::{KnowledgeActor, KnowledgeArguments, KnowledgeMessage, meaning};
 
-/// Longest wait for the knowledge's answer.
+/// The timeout for a call to the knowledge actor.
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Messages of peers that may wait. They have a lane of their own, so that a peer that sends too much is heard less and
-/// holds up no run; what is dropped is asked for again.
+/// Maximum number of queued peer messages. They have a separate mailbox, so that a flooding peer is throttled and
+/// delays no run. Dropped facts are requested again.
 const ARRIVALS_MAX: usize = 256;
 
-/// Reports that may wait for a reader of [`KnowledgeHandle::ended_runs`].
+/// Maximum number of reports buffered for a reader of [`KnowledgeHandle::ended_runs`].
 const ENDED_RUNS_MAX: usize = 64;
 
-/// The way to the knowledge. The handle outlives the actor: after a restart it finds the new one.
+/// A handle to the knowledge actor. It stays valid when the actor restarts.
 #[derive(Clone)]
 pub struct KnowledgeHandle {
     current: RestartableMailbox<KnowledgeMessage>,
     pub(super) store: Arc<dyn KnowledgeStore>,
     pub(super) archive: Option<Archive>,
     pub(super) embedder: Option<Arc<dyn Embedder>>,
-    /// Leads messages of peers to the same actor.
+    /// A second mailbox to the same actor, for peer messages.
     pub(super) arrivals: RestartableMailbox<KnowledgeMessage>,
     pub(super) fleet: Fleet,
-    /// One look at all receipts at a time for other nodes.
+    /// Allows only one scan of all receipts at a time on behalf of other nodes.
     pub(super) looks: Arc<Semaphore>,
     pub(super) ended: broadcast::Sender<RunReport>,
 }
 
 impl KnowledgeHandle {
-    /// Returns the number of messages in its mailbox.
+    /// Returns the number of messages in the actor's mailbox.
     pub fn backlog(&self) -> usize {
         self.current.backlog()
     }
 
-    /// Most questions that may wait.
+    /// Maximum number of queued requests.
     pub const WAITING_MAX: usize = 1024;
 
-    /// A handle without knowledge yet; calls through it fail until there is some.
+    /// Creates a handle without an actor. Calls fail until one is spawned.
     pub fn unbound(arguments: &KnowledgeArguments) -> Self {
         Self {
             current: RestartableMailbox::default(),
@@ -71,7 +71,7 @@ impl KnowledgeHandle {
         }
     }
 
-    /// Starts the knowledge behind this handle, linked to its supervisor.
+    /// Spawns the actor for this handle, linked to its supervisor.
     pub async fn spawn_linked(
         &self,
         arguments: KnowledgeArguments,
@@ -82,8 +82,8 @@ impl KnowledgeHandle {
         Ok((self.bind(actor), joined))
     }
 
-    /// Starts the knowledge behind this handle on its own, for a command that runs without a node. It ends with the
-    /// runtime that it runs on, or by [`KnowledgeHandle::stop`].
+    /// Spawns the actor for this handle without a supervisor, for a command that runs without a node. It stops with its
+    /// runtime, or on [`KnowledgeHandle::stop`].
     pub async fn spawn(
         &self,
         arguments: KnowledgeArguments,
@@ -133,7 +133,7 @@ impl Knowledge for KnowledgeHandle {
     }
 
     fn release(&self, job_id: JobId) {
-        // What is not let go of now goes with its age.
+        // A snapshot that is not released now expires eventually.
         if let Ok(mailbox) = self.mailbox() {
             let _ = mailbox.try_send(KnowledgeMessage::Release { job_id });
         }
@@ -157,7 +157,7 @@ impl Knowledge for KnowledgeHandle {
     fn is_reply_rejected(&self, tenant: &TenantId, reply: Digest, stored: Timestamp) -> BoxFuture<'_, bool> {
         let tenant = Origin::tenant_number(tenant);
         let rejected_at = self.visit(move |base, _| (base.reply_rejected_at(tenant, reply), Vec::new()));
-        // In doubt the model is asked, which only costs.
+        // On error, assume a rejection. That only costs another model call.
         Box::pin(async move { rejected_at.await.map_or(true, |at| at >= Some(stored.0)) })
     }
 

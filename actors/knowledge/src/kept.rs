@@ -1,6 +1,7 @@
-//! How the knowledge lies in its store: facts as rows, one more for each that another node has signed, one for the node
-//! itself, one for each guard that has blocked, one for each embedding, each job's snapshot and each record of the undo log,
-//! receipts and their ends as bytes.
+//! The storage format of the knowledge base.
+//!
+//! There is one row for the node itself, and one for each fact, signature by another node, guard that has blocked,
+//! embedding, job snapshot and undo log record. Receipts and their conclusions are stored as opaque bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,13 +29,13 @@ use super::bundle_versions::BundleVersions;
 use super::open_receipts::OpenReceipts;
 use super::pages::Pages;
 
-/// Key of the row of the node itself; no key of a fact begins so.
+/// Key of the node's row. No fact's key starts with it.
 const NODE_KEY: &[u8] = &[0xff, b'n'];
 
-/// How the keys of rows of breakers begin; no key of a fact begins so.
+/// Key prefix of a breaker. No fact's key starts with it.
 const BREAKER_KEY: &[u8] = &[0xff, b'b'];
 
-/// How the keys of rows of embeddings begin.
+/// Key prefix of an embedding.
 const VECTOR_KEY: &[u8] = &[0xff, b'v'];
 
 /// Key prefix of a job's snapshot; the job's ID follows.
@@ -49,18 +50,18 @@ const READER_KEY: &[u8] = &[0xff, b'h'];
 /// Key prefix of a full copy of the knowledge in format 1.
 const COPY_KEY: &[u8] = &[0xff, b'k'];
 
-/// How the keys of rows begin that vouch for facts; the rest is the key of the fact's own row.
+/// Key prefix of a fact's signature; the fact's key follows.
 const PROOF_KEY: &[u8] = &[0xff, b's'];
 
-/// Bytes of such a key: its beginning, and a hash of who made it and of what.
+/// Length of an embedding's key: the prefix, and a hash of the model and the text.
 const VECTOR_KEY_BYTES: usize = 2 + 16;
 
-/// Bytes of a breaker's key: its beginning, the tenant, the guard's signal. Older programs gave a tenant 4 bytes.
+/// Length of a breaker's key: the prefix, the tenant and the guard's signal.
 const BREAKER_KEY_BYTES: usize = 2 + 16 + 16;
-/// See [`BREAKER_KEY_BYTES`].
+/// Length of a breaker's key in older releases, which used 4 bytes for the tenant.
 const SHORT_BREAKER_KEY_BYTES: usize = 2 + 4 + 16;
 
-/// What the calls that a guard let through have shown.
+/// The stored state of a guard's circuit breaker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct BreakerRow {
     blocked_since: Option<u64>,
@@ -68,30 +69,31 @@ struct BreakerRow {
     probes_failed: u32,
 }
 
-/// Who the node is in its facts, and how far it has counted.
+/// The node's identity and stream versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NodeRow {
-    /// Its number in all its origins.
+    /// The node's number, which is part of all its origins.
     pub(super) node: u64,
-    /// The incarnation in which its origins began.
+    /// The incarnation in which the node's origins started.
     pub(super) inc: u32,
-    /// How far each stream of facts has come.
+    /// The latest sequence number of each fact stream.
     pub(super) versions: Versions,
 }
 
 impl NodeRow {
-    /// A node that has written nothing yet, with this random number.
+    /// Creates the row of a new node with the random number `drawn`.
     pub(super) fn new(drawn: u64, now: Timestamp) -> Self {
         Self {
             node: drawn.max(1),
-            // Seconds since 1970 as the first incarnation: a store that was lost begins above the one that it had.
+            // Start at the Unix time in seconds, so that a node that lost its store gets a higher incarnation than
+            // before.
             inc: u32::try_from(now.0 / 1000).unwrap_or(u32::MAX),
             versions: Versions::default(),
         }
     }
 }
 
-/// The number of the node whose knowledge this is; nothing where it has none yet.
+/// Returns the number of the node that owns `store`, or `None` if it has none yet.
 pub async fn node_number(store: &dyn KnowledgeStore) -> Result<Option<u64>, KnowledgeError> {
     let mut rows = store.load_facts().await?;
     rows.retain(|row| row.key == NODE_KEY);
@@ -99,7 +101,7 @@ pub async fn node_number(store: &dyn KnowledgeStore) -> Result<Option<u64>, Know
     Ok(Kept::read(&rows).node.map(|node| node.node))
 }
 
-/// The same, durably: knowledge without a number is given the one that was drawn.
+/// Like [`node_number`], but durably assigns the random number `drawn` if the store has none.
 pub async fn claim_node_number(
     store: &dyn KnowledgeStore,
     drawn: u64,
@@ -122,7 +124,7 @@ pub async fn claim_node_number(
     Ok(node.node)
 }
 
-/// The end of a run as it is kept.
+/// The stored conclusion of a run.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct ConclusionRow {
     pub(super) outcomes: Vec<Outcome>,
@@ -145,22 +147,23 @@ pub(super) struct ConclusionRow {
 /// The data needed to withdraw a run's evidence and lessons.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Taught {
-    /// The key of its bundle's version.
+    /// The key of the run's bundle version.
     pub(super) version: Option<Digest>,
-    /// The baseline against which it was credited.
+    /// The baseline against which the run was credited.
     pub(super) baseline: f64,
-    /// The signals that its proposals became.
+    /// The signals created from the run's proposals.
     pub(super) lessons: Vec<SignalId>,
-    /// When it was credited, which is long after its end if its node was down.
+    /// The time at which the run was credited. This can be long after it ended, if its node was down.
     #[serde(default)]
     pub(super) at: Option<Timestamp>,
 }
 
-/// A verdict in a run's conclusion. The greater of two holds.
+/// A verdict in a run's conclusion. Of two verdicts, the greater one wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct StoredVerdict {
     pub(super) is_of_task: bool,
-    /// Its time. An end user's verdicts are numbered from 0 instead, so that any other verdict holds over them on every node.
+    /// The verdict's time. End users' verdicts are numbered from 0 instead, so that any other verdict overrides them on
+    /// every node.
     pub(super) at: u64,
     pub(super) node: u64,
     /// Identifies a repeated verdict without storing its text.
@@ -169,7 +172,7 @@ pub(super) struct StoredVerdict {
 }
 
 impl StoredVerdict {
-    /// The least `at` of a verdict that is not an end user's.
+    /// The minimum `at` of a verdict that is not from an end user.
     pub(super) const TIME_MIN: u64 = 1000;
 
     pub(super) const fn is_of_end_user(self) -> bool {
@@ -215,29 +218,29 @@ impl ConclusionRow {
     }
 }
 
-/// Everything that was kept and could be read.
+/// The readable contents of the knowledge store.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     pub(super) node: Option<NodeRow>,
     pub(super) facts: Vec<Fact>,
     /// Breakers, by tenant and guard.
     pub(super) breakers: BTreeMap<(u128, SignalId), Breaker>,
-    /// Whether an older program wrote some of it; everything is to be written again then.
+    /// Whether some rows have an older format, so that everything must be rewritten.
     pub(super) is_old: bool,
-    /// Whether an older program wrote some facts under other keys; they are to be written again then.
+    /// Whether some facts are stored under outdated keys and must be rewritten.
     pub(super) is_moved: bool,
-    /// Keys of the rows that hold facts, and of those that are to go.
+    /// Keys of the fact rows, and of obsolete rows to delete.
     pub(super) keys: BTreeSet<Vec<u8>>,
-    /// Embeddings of signals, by the keys of their rows.
+    /// Embeddings of signals, by row key.
     pub(super) vectors: BTreeMap<Vec<u8>, Vec<i8>>,
     pub(super) cuts: StoredCuts,
     pub(super) open: OpenReceipts,
     pub(super) versions: BundleVersions,
-    /// What vouches for facts, by the keys of their rows.
+    /// Signatures of facts, by the fact's row key.
     pub(super) proofs: BTreeMap<Vec<u8>, Proof>,
-    /// Rows that could not be read.
+    /// The number of unreadable rows.
     pub(super) damaged: usize,
-    /// Rows of a newer program; they stay where they are.
+    /// The number of rows written by a newer release. They are left untouched.
     pub(super) newer: usize,
 }
 
@@ -255,7 +258,7 @@ pub(super) struct StoredCuts {
 }
 
 impl StoredCuts {
-    /// Reads a row if it belongs to the snapshots.
+    /// Loads a row if it belongs to the snapshots, and returns whether it did.
     fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
         let job = |rest: &[u8]| match rest.try_into() {
             Ok(id) => Ok(JobId::from_bytes(id)),
@@ -279,15 +282,15 @@ impl StoredCuts {
 /// A job's snapshot in format 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CopyReader {
-    /// As the job's journal names it.
+    /// The snapshot's reference in the job's journal.
     pub(super) cut: Cut,
-    /// The copy that it reads.
+    /// The hash of the copy that the job reads.
     pub(super) copy: Digest,
 }
 
 impl Kept {
-    /// Everything that a store holds. What an older program wrote gets the full numbers of the tenants whose receipts are
-    /// here; copies of that age are left out, and their jobs go on with what is known now.
+    /// Loads the whole store. Short tenant numbers from older releases are expanded using the tenants in the stored
+    /// receipts. Snapshot copies from those releases are dropped, and their jobs continue with current knowledge.
     pub(super) async fn load(store: &dyn KnowledgeStore) -> Result<Self, KnowledgeError> {
         let rows = store.load_facts().await?;
         rows.iter().try_for_each(check_not_newer)?;
@@ -322,7 +325,7 @@ impl Kept {
         self.cuts.copy_readers.clear();
     }
 
-    /// Reads rows; what cannot be read is told and left out.
+    /// Decodes rows. Unreadable ones are logged and skipped.
     fn read(rows: &[FactRow]) -> Self {
         let mut kept = Self::default();
         for row in rows {
@@ -387,7 +390,8 @@ impl Kept {
     }
 }
 
-/// Fails for a row that a newer version wrote and that this one would overwrite. Newer facts are kept as they are.
+/// Fails if a newer release wrote the row and this one would overwrite it. Newer facts are not an error, because they
+/// are left untouched.
 fn check_not_newer(row: &FactRow) -> Result<(), KnowledgeError> {
     let what = "a row of `knowledge.db`";
     let value = row.value.as_deref().unwrap_or_default();
@@ -403,12 +407,10 @@ fn check_not_newer(row: &FactRow) -> Result<(), KnowledgeError> {
     }
 }
 
-/// The row of the node.
 pub(super) fn node_row(node: &NodeRow) -> (Vec<u8>, Vec<u8>) {
     (NODE_KEY.to_vec(), encode(node))
 }
 
-/// The row of a guard's breaker.
 pub(super) fn breaker_row((tenant, signal): (u128, SignalId), breaker: &Breaker) -> (Vec<u8>, Vec<u8>) {
     let row = BreakerRow {
         blocked_since: breaker.blocked_since,
@@ -418,7 +420,6 @@ pub(super) fn breaker_row((tenant, signal): (u128, SignalId), breaker: &Breaker)
     (breaker_key((tenant, signal)), encode(&row))
 }
 
-/// The key of that row.
 pub(super) fn breaker_key((tenant, signal): (u128, SignalId)) -> Vec<u8> {
     [BREAKER_KEY, &tenant.to_be_bytes(), signal.as_bytes()].concat()
 }
@@ -442,17 +443,18 @@ fn breaker(key: &[u8], value: &[u8]) -> Result<((u128, SignalId), Breaker), Stri
     Ok(((tenant, SignalId::from_bytes(signal)), breaker))
 }
 
-/// The key of the row that vouches for a fact, by the key of the fact's own row.
+/// Returns the row key for the signature of the fact stored under `key`.
 pub(super) fn proof_key(key: &[u8]) -> Vec<u8> {
     [PROOF_KEY, key].concat()
 }
 
-/// Its value. Programs that do not know such rows take them for those of a newer one, and not for damage.
+/// Encodes a signature so that older releases treat its row as a newer format rather than as corrupt.
 pub(super) fn proof_value(proof: &Proof) -> Vec<u8> {
     [&[codec::VERSION_END][..], &**proof].concat()
 }
 
-/// Gives a base what vouches for its facts; answers the keys of facts that are gone or were written anew since.
+/// Attaches the stored signatures to the facts in `base`. Returns the keys of the signatures whose facts no longer
+/// exist under that key.
 pub(super) fn restore_proofs(
     base: &mut KnowledgeBase,
     mut proofs: BTreeMap<Vec<u8>, Proof>,
@@ -467,12 +469,10 @@ pub(super) fn restore_proofs(
     proofs.into_keys()
 }
 
-/// Returns the row of a job's snapshot.
 pub(super) fn snapshot_row(job_id: JobId, snapshot: &Snapshot) -> (Vec<u8>, Vec<u8>) {
     (snapshot_key(job_id), encode(snapshot))
 }
 
-/// Returns the key of that row.
 pub(super) fn snapshot_key(job_id: JobId) -> Vec<u8> {
     [SNAPSHOT_KEY, job_id.as_bytes()].concat()
 }
@@ -482,23 +482,22 @@ pub(super) fn record_key(key: RecordKey) -> Vec<u8> {
     [RECORD_KEY, &encode(&key)].concat()
 }
 
-/// Returns the value of that row.
+/// Returns the row value of a record of the undo log.
 pub(super) fn record_value(earlier: &Earlier) -> Vec<u8> {
     encode(earlier)
 }
 
-/// The key of the row of an embedding, by who made it and of what.
+/// Returns the row key for the embedding of `text` by the model `maker`.
 pub(super) fn vector_key(maker: &str, text: &str) -> Vec<u8> {
     let digest = Digest::of_parts([b"vector v1".as_slice(), maker.as_bytes(), text.as_bytes()]);
     [VECTOR_KEY, &digest.as_bytes()[..16]].concat()
 }
 
-/// Its value.
 pub(super) fn vector_value(numbers: &[i8]) -> Vec<u8> {
     numbers.iter().map(|number| number.cast_unsigned()).collect()
 }
 
-/// The row of a receipt that was issued.
+/// Returns the row of a newly issued receipt.
 pub(super) fn receipt_row(receipt: &Receipt) -> ReceiptRow {
     ReceiptRow {
         receipt_id: receipt.receipt_id,
@@ -508,7 +507,6 @@ pub(super) fn receipt_row(receipt: &Receipt) -> ReceiptRow {
     }
 }
 
-/// The receipt of a row.
 pub(super) fn receipt_of(row: &ReceiptRow) -> Result<Receipt, KnowledgeError> {
     stored::decode(row.receipt_id, &row.receipt).map_err(|error| match error {
         StoreError::TooNew { detail } => KnowledgeError::TooNew { detail },
@@ -519,7 +517,7 @@ pub(super) fn receipt_of(row: &ReceiptRow) -> Result<Receipt, KnowledgeError> {
     })
 }
 
-/// Returns the end of a row's run, if it has one that can be read.
+/// Decodes a row's conclusion. Returns `None` if it is missing or unreadable.
 pub(super) fn conclusion_of(row: &ReceiptRow) -> Option<ConclusionRow> {
     decode(row.conclusion.as_ref()?).ok()
 }

@@ -1,17 +1,17 @@
-//! What is on its way to the store: rows gather in one batch while the one before is being written.
+//! Group commit for the knowledge store: rows accumulate in one batch while the previous batch is being written.
 //!
-//! At most one batch is under way, so batches become durable in the order in which they were made, whatever the store
-//! does; and what gathers meanwhile shares the next sync. Each waiter is answered when its batch is durable.
+//! At most one batch is in flight, so batches become durable in order with any store, and everything queued meanwhile
+//! shares the next sync. Each waiter is called when its batch is durable.
 
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::ReceiptId;
 use anthill_contracts::ports::knowledge::{FactRow, KnowledgeBatch, KnowledgeError, ReceiptRow};
 
-/// What is done when a batch is durable, or has failed.
+/// A callback that runs when a batch is durable or has failed.
 pub(super) type Waiter = Box<dyn FnOnce(Result<(), KnowledgeError>) + Send>;
 
-/// The batch that gathers, and who waits for it.
+/// The pending writes, and the callbacks that wait for them.
 #[derive(Default)]
 pub(super) struct Ledger {
     facts: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
@@ -24,37 +24,37 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Enters a row; the last value of a key counts.
+    /// Queues a row, or its deletion if `value` is `None`. The last value for a key wins.
     pub(super) fn put(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
         self.facts.insert(key, value);
     }
 
-    /// Enters a receipt that was issued.
+    /// Queues a newly issued receipt.
     pub(super) fn issue(&mut self, row: ReceiptRow) {
         self.issued.push(row);
     }
 
-    /// Enters the end of a receipt's run.
+    /// Queues the conclusion of a receipt's run.
     pub(super) fn conclude(&mut self, receipt_id: ReceiptId, conclusion: Vec<u8>) {
         self.concluded.push((receipt_id, conclusion));
     }
 
-    /// Enters a conclusion that replaces the stored one.
+    /// Queues a conclusion that replaces the stored one.
     pub(super) fn revise(&mut self, receipt_id: ReceiptId, conclusion: Vec<u8>) {
         self.revised.push((receipt_id, conclusion));
     }
 
-    /// Enters receipts to delete.
+    /// Queues receipts for deletion.
     pub(super) fn forget(&mut self, receipts: Vec<ReceiptId>) {
         self.forgotten.extend(receipts);
     }
 
-    /// Waits for everything that has been entered so far.
+    /// Registers a callback for when everything queued so far has been written.
     pub(super) fn wait(&mut self, waiter: Waiter) {
         self.waiters.push(waiter);
     }
 
-    /// The batch to be written now, if there is one and none is under way.
+    /// Takes the pending batch and marks it as in flight. Returns `None` if it is empty or another is in flight.
     pub(super) fn next(&mut self) -> Option<(KnowledgeBatch, Vec<Waiter>)> {
         let is_empty = self.facts.is_empty()
             && self.issued.is_empty()
@@ -81,7 +81,7 @@ impl Ledger {
         Some((batch, std::mem::take(&mut self.waiters)))
     }
 
-    /// The batch under way has ended.
+    /// Marks the in-flight batch as finished, whether or not it succeeded.
     pub(super) const fn written(&mut self) {
         self.under_way = false;
     }

@@ -1,9 +1,9 @@
 //! The knowledge actor: it stores what a node has learned, serves recalls, and records the outcomes of runs.
 //!
-//! It is a permanent child of the node. Every acknowledged fact and receipt survives a restart. A receipt is stored before it is
-//! returned, an outcome counts once, and nothing is acknowledged after a failed write.
+//! It is a permanent child of the node. Every acknowledged fact and receipt survives a restart. A receipt is stored
+//! before it is returned, an outcome counts once, and nothing is acknowledged after a failed write.
 //!
-//! It may depend on `contracts`, `otp`, `signals` and `gossip`, and knows nothing of agents.
+//! This crate may depend on `contracts`, `otp`, `signals` and `gossip`, and is independent of agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,55 +82,55 @@ pub use verdicts::{JudgedRun, Teaching};
 
 type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 
-/// The protocol.
+/// The messages that the knowledge actor handles.
 enum KnowledgeMessage {
-    /// Chooses what a run is shown, or takes in how it ended.
+    /// Serves a recall, or records the outcome of a run.
     Decide { question: Question },
-    /// Holds the knowledge for a job as it is now.
+    /// Takes a snapshot of the knowledge base for a job.
     Cut { job_id: JobId, reply: Reply<Cut> },
-    /// Lets go of what is held for a job.
+    /// Releases a job's snapshot.
     Release { job_id: JobId },
     /// Lists the jobs that have a snapshot.
     GetReaders { reply: Reply<Vec<JobId>> },
-    /// Merges facts of the archive.
+    /// Merges facts from the archive.
     Restore { facts: Vec<Signed>, reply: Reply<()> },
-    /// Takes in a signal of a person or of another program.
+    /// Adds a signal contributed by a person or another program.
     Contribute {
         contribution: Box<Contribution>,
-        /// The key of the bundle version that ships it.
+        /// The key of the bundle version that ships the signal.
         version: Option<Digest>,
         reply: Reply<Contributed>,
     },
-    /// A step of recording a person's verdict.
+    /// One step in recording a person's verdict.
     Verdict(VerdictMessage),
-    /// Reads or changes the knowledge for an erasure.
+    /// Runs a closure on the actor's state, for example for an erasure.
     Visit { visit: erasure::Visit, reply: Reply<()> },
     /// Lists the erased signals.
     GetErased { reply: Reply<ErasedSignals> },
-    /// Takes signals out of use.
+    /// Revokes signals.
     Revoke {
         what: Revocation,
         why: Why,
         tenant: u128,
         reply: Reply<Revoked>,
     },
-    /// Takes in facts from elsewhere.
+    /// Imports facts from an outside source, such as a file.
     Import {
         facts: Vec<Fact>,
         reply: Reply<Received>,
     },
-    /// Copies the knowledge for a report, with the index for queries of a scope.
+    /// Copies the knowledge base for a report, including the search index for `scope`.
     Report {
         scope: Option<ScopePath>,
         reply: Reply<KnowledgeReport>,
     },
-    /// Filters signals down to those that a tenant may read.
+    /// Returns the subset of `signals` that a tenant may read.
     Readable {
         signals: Vec<SignalId>,
         tenant: u128,
         reply: Reply<Vec<SignalId>>,
     },
-    /// Tells whether a tenant's runs have reported outcomes in a scope.
+    /// Returns whether a tenant's runs have reported outcomes in a scope.
     HasRuns {
         scope: ScopePath,
         tenant: u128,
@@ -143,33 +143,33 @@ enum KnowledgeMessage {
         tenant: u128,
         reply: Reply<Vec<TrackRecord>>,
     },
-    /// A request of an external agent, or a change by curation.
+    /// A request from an external agent, or a curation change.
     External { message: ExternalMessage },
-    /// A step of withdrawing a version.
+    /// One step in withdrawing a bundle version.
     Withdrawal(WithdrawalMessage),
-    /// Something of the exchange with other nodes.
+    /// An input for replication.
     Exchange { word: Word },
-    /// Own mail: the node has come to a fleet.
+    /// Internal: the node has joined a fleet.
     FleetFound,
-    /// Own mail: what the store holds of a receipt.
+    /// Internal: a receipt lookup in the store has finished.
     ReceiptFound {
         found: Result<Option<ReceiptRow>, KnowledgeError>,
         question: Question,
         permit: MailPermit,
     },
-    /// Own mail: the embedder has answered for these signals.
+    /// Internal: the embedder has responded for these signals.
     SignalsEmbedded {
         signals: Vec<(DocumentId, String)>,
         vectors: Result<Vec<Vec<i8>>, KnowledgeError>,
     },
-    /// Own mail: a batch has ended, for which this has waited.
+    /// Internal: a batch write has finished. `waiting` is the gossip that was deferred until then.
     BatchEnded {
         outcome: Result<(), KnowledgeError>,
         waiting: Pending,
     },
-    /// Own mail: time has passed.
+    /// Internal: the maintenance timer has fired.
     Ticked,
-    /// Own mail: a survey has ended.
+    /// Internal: a survey has finished.
     Surveyed { surveyed: Box<Surveyed> },
 }
 
@@ -183,12 +183,12 @@ struct KnowledgeState {
     inc: u32,
     ledger: Ledger,
     unarchived: Unarchived,
-    /// Keys of stored rows whose facts were not loaded. They are deleted with the next removal, not at startup, so that one
-    /// start with a wrong clock loses nothing.
+    /// Keys of stored rows whose facts were not loaded. They are deleted with the next removal rather than at startup,
+    /// so that a single start with a wrong clock loses nothing.
     unloaded: BTreeSet<Vec<u8>>,
-    /// The breakers as they are stored, by tenant and guard.
+    /// The stored circuit breakers, by tenant and guard.
     breakers: BTreeMap<(u128, SignalId), Breaker>,
-    /// Rows that could not be read at startup.
+    /// The number of rows that were unreadable at startup.
     damaged: usize,
     recent: Recent,
     overruled: Overruled,
@@ -196,16 +196,17 @@ struct KnowledgeState {
     versions: BundleVersions,
     /// The snapshots of running jobs.
     cuts: BTreeMap<JobId, Snapshot>,
-    /// After a failed write the memory is ahead of the store, so nothing more is told or taken in.
+    /// The error of a failed write. Memory is then ahead of the store, so the actor stops acknowledging requests and
+    /// replicating.
     failed: Option<KnowledgeError>,
     schedule: Schedule,
     embedding: Embedding,
     fleet: Fleet,
-    /// The exchange with other nodes; `None` for a node alone.
+    /// Replicates facts with other nodes. `None` for a standalone node.
     exchange: Option<Exchange>,
-    /// What other nodes are told when it is durable.
+    /// Gossip that is deferred until the facts are durable.
     outgoing: Outgoing,
-    /// How far streams had come when that was kept last.
+    /// The stream versions as last persisted.
     versions_kept: Versions,
     tasks: JoinSet<()>,
 }
@@ -450,7 +451,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Answers from memory, or asks the store what it holds of the receipt.
+    /// Handles a request at once if its receipt is cached. Otherwise looks the receipt up in the store first.
     fn ask(&mut self, mut question: Question, permit: MailPermit) {
         if let Some(error) = &self.failed {
             question.fail(error.clone());
@@ -474,7 +475,7 @@ impl KnowledgeState {
                 question,
                 permit,
             };
-            // An actor that is gone drops the question, and its asker hears that.
+            // If the actor has stopped, the request is dropped and the caller gets an error.
             let _ = myself.send_message(Mail::own(mail));
         });
     }
@@ -500,7 +501,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Everything that is known of the receipt is in memory now.
+    /// Handles a request whose receipt, if it exists, is now cached.
     fn decide(&mut self, question: Question, permit: MailPermit) {
         if let Some(error) = &self.failed {
             question.fail(error.clone());
@@ -544,7 +545,7 @@ impl KnowledgeState {
         self.answer_when_durable(receipt, reply, permit);
     }
 
-    /// Keeps a receipt before it is answered.
+    /// Queues a new receipt for storage and caches it, before it is returned.
     fn issue(&mut self, receipt: &Receipt) {
         question::told(receipt);
         metrics::knowledge_recalled(receipt);
@@ -576,7 +577,7 @@ impl KnowledgeState {
         if std::mem::replace(is_concluded, true) {
             return Ok(());
         }
-        // What counts is what was issued, not what a report says was.
+        // Credit the receipt as it was issued, not the copy in the report.
         conclusion.receipt.clone_from(receipt);
         if let Some(used) = &used {
             conclusion.receipt.credit_only(used);
@@ -600,7 +601,7 @@ impl KnowledgeState {
         Ok(())
     }
 
-    /// Stores a receipt that was not issued here, unless it is known.
+    /// Stores a receipt that was not issued here, unless it is already cached.
     fn accept(&mut self, receipt: &Receipt) {
         if !self.recent.receipts.contains_key(&receipt.receipt_id) {
             self.ledger.issue(kept::receipt_row(receipt));
@@ -628,7 +629,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Takes over embeddings that an earlier process has kept.
+    /// Restores the embeddings that an earlier process stored.
     fn take_kept_vectors(&mut self) {
         if let Some(embedder) = &self.arguments.embedder {
             self.embedding.take_kept(&mut Place {
@@ -639,7 +640,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Asks for the next embeddings that are missing, unless a batch is under way.
+    /// Requests the next batch of missing embeddings, unless one is in flight.
     fn embed_signals(&mut self) {
         let Some(embedder) = self.arguments.embedder.clone() else {
             return;
@@ -651,7 +652,7 @@ impl KnowledgeState {
         let myself = self.myself.clone();
         let task = self.tasks.spawn(async move {
             let (signals, vectors) = meaning::of_signals(&*embedder, wanted).await;
-            // An actor that is gone needs no vectors; the next one asks for them again.
+            // If the actor has stopped, its successor requests the vectors again.
             let _ = myself.send_message(Mail::own(KnowledgeMessage::SignalsEmbedded { signals, vectors }));
         });
         self.embedding.begin(task);
@@ -675,7 +676,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Begins the exchange with other nodes, at once or when the node comes to a fleet.
+    /// Starts replication, either now or when the node joins a fleet.
     fn begin_exchange(&mut self) {
         let given = self.fleet.exchange.borrow().clone();
         let Some(given) = given else {
@@ -683,20 +684,21 @@ impl KnowledgeState {
             let myself = self.myself.clone();
             self.tasks.spawn(async move {
                 if fleet.wait_for(Option::is_some).await.is_ok() {
-                    // An actor that is gone needs no fleet; the next one looks for it at its start.
+                    // If the actor has stopped, its successor checks for a fleet at startup.
                     let _ = myself.send_message(Mail::own(KnowledgeMessage::FleetFound));
                 }
             });
             return;
         };
         let groups = self.arguments.groups.clone();
-        // The number that was drawn for a node without one is another one at each start.
+        // This candidate node number is random at each start, so it can serve as a seed.
         let seed = self.arguments.node;
         self.exchange = Some(Exchange::new(given, self.node, groups, self.fleet.clone(), seed));
         self.await_round();
     }
 
-    /// Has the exchange do what a word asks for. After a failed write it is silent: others would keep what this node loses.
+    /// Passes an input to the replicator. Does nothing after a failed write, because peers would otherwise retain facts
+    /// that this node loses.
     fn on_exchange(&mut self, word: Word) {
         let now = self.now();
         let is_round = matches!(word, Word::Round);
@@ -715,8 +717,8 @@ impl KnowledgeState {
         }
     }
 
-    /// Begins the next round of the exchange when it is due. Each round is asked for by the one before, so that none pile up
-    /// while the actor is busy.
+    /// Schedules the next gossip round. Each round schedules its successor, so rounds do not pile up while the actor is
+    /// busy.
     fn await_round(&mut self) {
         let Some(exchange) = &mut self.exchange else {
             return;
@@ -726,19 +728,19 @@ impl KnowledgeState {
         self.tasks.spawn(async move {
             tokio::time::sleep(pause).await;
             let word = Word::Round;
-            // An actor that is gone needs no round; the next one begins its own.
+            // If the actor has stopped, its successor schedules its own rounds.
             let _ = myself.send_message(Mail::own(KnowledgeMessage::Exchange { word }));
         });
     }
 
-    /// Tells the executor which guards are in force.
+    /// Publishes the active guards to the executor.
     fn publish_guards(&self) {
         if let Some(desk) = &self.arguments.guards {
             desk.refresh(&self.base, self.now());
         }
     }
 
-    /// Lays the guards out before the first run of a tenant begins.
+    /// Publishes a tenant's guards before its first run starts.
     fn ensure_tenant(&self, tenant: &TenantId) {
         let tenant = Origin::tenant_number(tenant);
         if self
@@ -751,8 +753,8 @@ impl KnowledgeState {
         }
     }
 
-    /// Has all nodes of a tenant leave a tool alone that gives no answer here. A node of a fleet does so within a round of its
-    /// exchange, one alone by its next tick.
+    /// Records the tool outages detected here as facts, so that all of the tenant's nodes stop calling those tools.
+    /// This happens within one gossip round in a fleet, and by the next tick on a standalone node.
     fn tell_outages(&mut self) {
         let found = self.arguments.guards.as_ref().map(|desk| desk.outages());
         let mut facts = Vec::new();
@@ -766,8 +768,8 @@ impl KnowledgeState {
         self.keep(&facts);
     }
 
-    /// Enters what has changed of the breakers into the batch that gathers. A run is concluded after its tool calls, so
-    /// what they have shown becomes durable with its conclusion at the latest.
+    /// Adds changed breakers to the pending batch. A run concludes after its tool calls, so their effect on breakers is
+    /// durable no later than the conclusion.
     fn keep_breakers(&mut self) {
         let Some(desk) = &self.arguments.guards else {
             return;
@@ -784,20 +786,20 @@ impl KnowledgeState {
         }
     }
 
-    /// Enters facts into the batch that gathers, with the count that they have used.
+    /// Queues facts for the store, the archive and the peers, along with the updated stream versions.
     fn keep(&mut self, facts: &[Fact]) {
         self.outgoing.note(facts, self.node);
         self.archive_new(facts);
         self.keep_locally(facts);
     }
 
-    /// Like [`Self::keep`], for facts that neither the peers nor the archive need from this node.
+    /// Like [`Self::keep`], but for facts that neither the peers nor the archive need from this node.
     fn keep_locally(&mut self, facts: &[Fact]) {
         if facts.is_empty() {
             return;
         }
         for fact in facts {
-            // A tombstone or a limit may have rejected or removed it.
+            // A tombstone or a limit may have rejected or removed the fact.
             if self.base.replica().fact(fact.entry()).is_none() {
                 continue;
             }
@@ -822,7 +824,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Writes every fact as this program writes it, and removes the rows that it writes under another key.
+    /// Rewrites every fact in the current format, and deletes rows with outdated keys.
     fn keep_everything(&mut self) {
         let facts = self.base.facts();
         self.keep(&facts);
@@ -865,12 +867,12 @@ impl KnowledgeState {
         }
         self.ledger.wait(Box::new(move |outcome| {
             drop(permit);
-            // An asker that is gone by now will ask again under the same id.
+            // A caller that has given up retries with the same id.
             let _ = reply.send(outcome.map(|()| answer));
         }));
     }
 
-    /// Writes what has gathered, unless a batch is under way.
+    /// Starts writing the pending batch, unless a write is in flight.
     fn flush(&mut self) {
         self.drop_removed();
         self.keep_history();
@@ -912,14 +914,14 @@ impl KnowledgeState {
             return;
         }
         let batch = self.outgoing.end(waiting);
-        // A node alone tells nothing; what it has written by now is asked for when it comes to a fleet.
+        // A standalone node sends nothing. Peers pull its earlier facts once it joins a fleet.
         if let Some(exchange) = &mut self.exchange {
             exchange.release(&self.base, batch);
         }
     }
 }
 
-/// Returns whether a fact may put a guard in force or revoke one.
+/// Returns whether a fact may activate or revoke a guard.
 fn may_change_guards(fact: &Fact) -> bool {
     match fact {
         Fact::Signal { signal, .. } => matches!(signal.body, SignalBody::Action { .. }),

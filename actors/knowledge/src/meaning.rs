@@ -1,10 +1,12 @@
-//! Embeddings: the task's before the actor is asked, those of signals beside it, batch by batch.
+//! Embeddings for recall. A task is embedded before the actor is called, and signals are embedded in background
+//! batches.
 //!
-//! An embedder is a server of its own, so nothing waits for it: a task's text without an answer is looked for by its
-//! words, and a signal without one is found by its words. Batches shrink while they fail and the next one begins behind
-//! the last, so one text that no model takes is left alone in the end, and a server that is away is asked for one text
-//! per tick. What it has answered is kept beside the facts, by model and text, so that a restart asks for nothing again.
-//! Errors are logged by their code, for what a server says may repeat the text that it was sent.
+//! The embedder may be a remote server, so nothing depends on it: a task or signal without a vector is matched by
+//! keywords. Batches shrink on failure, and each starts after the previous one. A text that no model accepts is thus
+//! eventually isolated, and an unavailable server receives only one text per tick.
+//!
+//! Vectors are stored alongside the facts, keyed by model and text, so a restart need not request them again. Errors
+//! are logged only by code, because a server's message may echo the text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,19 +24,20 @@ use super::kept;
 use super::ledger::Ledger;
 use crate::metrics;
 
-/// Longest wait for the embedding of a task's text.
+/// The timeout for embedding a task's text.
 pub(super) const TASK_DEADLINE: Duration = Duration::from_secs(1);
 
-/// How much of a task's text is sent. Usual models of sentences read 512 tokens, and some servers refuse a longer text.
+/// Maximum number of bytes of a text that are embedded. Typical sentence models read 512 tokens, and some servers
+/// reject longer texts.
 const TEXT_BYTES_MAX: usize = 1536;
 
-/// Longest wait for the embeddings of a batch of signals.
+/// The timeout for embedding a batch of signals.
 const BATCH_DEADLINE: Duration = Duration::from_mins(1);
 
-/// Signals of a batch.
+/// Maximum number of signals in a batch.
 const BATCH_MAX: usize = 64;
 
-/// What a task's text means; `None` where no embedder says so in time, or where words would not be followed anyway.
+/// Embeds a task's text. Returns `None` if the embedder fails or times out, or if the agent cannot read text lessons.
 pub(super) async fn of_task(embedder: &dyn Embedder, ask: &RecallRequest) -> Option<Vector> {
     if !ask.reads_text {
         return None;
@@ -64,7 +67,7 @@ pub(super) async fn of_text(embedder: &dyn Embedder, tenant: &TenantId, text: &s
     }
 }
 
-/// An answer with one usable vector per text.
+/// Checks that a response has one usable vector per text.
 fn whole(answer: Result<Vec<Vec<i8>>, KnowledgeError>, texts: usize) -> Result<Vec<Vector>, KnowledgeError> {
     let vectors: Option<Vec<Vector>> = answer?.into_iter().map(Vector::new).collect();
     let is_whole = |vectors: &Vec<Vector>| vectors.len() == texts;
@@ -73,24 +76,24 @@ fn whole(answer: Result<Vec<Vec<i8>>, KnowledgeError>, texts: usize) -> Result<V
     })
 }
 
-/// Most embeddings that are kept; of more signals those beyond are asked for again after a restart.
+/// Maximum number of stored embeddings. Any others are requested again after a restart.
 const KEPT_MAX: usize = 16_384;
 
-/// How far the embedding of signals has come.
+/// The progress of the background embedding of signals.
 pub(super) struct Embedding {
-    /// What an earlier process has kept, by the keys of the rows; until the actor has begun.
+    /// Vectors stored by an earlier process, by row key. Drained at startup.
     kept: BTreeMap<Vec<u8>, Vec<i8>>,
-    /// How many are kept now.
+    /// The number of stored vectors.
     rows: usize,
-    /// Signals of the next batch.
+    /// The size of the next batch.
     batch: usize,
-    /// The last one that was asked for.
+    /// The last document of the previous batch.
     after: Option<DocumentId>,
     under_way: Option<AbortHandle>,
 }
 
 impl Embedding {
-    /// With what an earlier process has kept.
+    /// Creates the state with the vectors that an earlier process stored.
     pub(super) const fn with(kept: BTreeMap<Vec<u8>, Vec<i8>>) -> Self {
         Self {
             kept,
@@ -102,7 +105,7 @@ impl Embedding {
     }
 }
 
-/// What embeddings are read from and kept in.
+/// The parts of the actor's state that embedding needs.
 pub(super) struct Place<'a> {
     pub(super) base: &'a mut KnowledgeBase,
     pub(super) ledger: &'a mut Ledger,
@@ -110,8 +113,8 @@ pub(super) struct Place<'a> {
 }
 
 impl Embedding {
-    /// Takes over the embeddings that an earlier process has kept, and drops those that no signal needs any more: its
-    /// signal is gone, or another model is asked now. Without an embedder they stay for the next process that has one.
+    /// Restores the stored vectors, and deletes any whose signal is gone or whose model has changed. This is not called
+    /// without an embedder, so the vectors remain for a later process that has one.
     pub(super) fn take_kept(&mut self, place: &mut Place<'_>) {
         let maker = place.embedder.maker();
         let kept = std::mem::take(&mut self.kept);
@@ -120,7 +123,7 @@ impl Embedding {
             let key = kept::vector_key(&maker, &text);
             if let Some(vector) = kept.get(&key).cloned().and_then(Vector::new) {
                 place.base.set_vector(signal, vector);
-                // Signals of two scopes may say the same.
+                // Signals in different scopes may have the same text.
                 used.insert(key);
             }
         }
@@ -130,7 +133,7 @@ impl Embedding {
         }
     }
 
-    /// The signals whose embeddings are to be asked for next, with their texts; none while a batch is under way.
+    /// Returns the next signals to embed, with their texts. The result is empty while a batch is in flight.
     pub(super) fn wanted(&mut self, base: &mut KnowledgeBase) -> Vec<(DocumentId, String)> {
         if self.under_way.as_ref().is_some_and(|task| !task.is_finished()) {
             return Vec::new();
@@ -142,13 +145,13 @@ impl Embedding {
         wanted
     }
 
-    /// A batch is under way from now on.
+    /// Marks a batch as in flight.
     pub(super) fn begin(&mut self, task: AbortHandle) {
         self.under_way = Some(task);
     }
 
-    /// Takes in what the embedder has answered; whether the next batch follows at once. After a failure it follows with
-    /// the next tick or signal.
+    /// Applies the embedder's response, and returns whether to start the next batch immediately. After a failure, it
+    /// starts with the next tick or new signal.
     pub(super) fn on_answer(
         &mut self,
         place: &mut Place<'_>,
@@ -157,7 +160,8 @@ impl Embedding {
     ) -> bool {
         self.under_way = None;
         self.after = signals.last().map(|(id, _)| *id);
-        // A text without known tokens has no direction. A vector of another size matches no task, so its keywords decide.
+        // A text without known tokens yields a zero vector. The placeholder has a different length and matches no task,
+        // so keywords decide.
         let or_placeholder = |numbers: Vec<i8>| {
             if numbers.iter().all(|number| *number == 0) {
                 vec![1]
@@ -175,7 +179,7 @@ impl Embedding {
                 let maker = place.embedder.maker();
                 for ((id, text), vector) in signals.iter().zip(vectors) {
                     let value = kept::vector_value(vector.numbers());
-                    // A document that is gone by now needs none.
+                    // Do not store a vector for a document that has since been removed.
                     if place.base.set_vector(*id, vector) && self.rows < KEPT_MAX {
                         self.rows += 1;
                         place.ledger.put(kept::vector_key(&maker, text), Some(value));
@@ -200,7 +204,7 @@ impl Embedding {
     }
 }
 
-/// Asks for the embeddings of these signals.
+/// Requests the embeddings of these signals.
 pub(super) async fn of_signals(
     embedder: &dyn Embedder,
     wanted: Vec<(DocumentId, String)>,

@@ -1,4 +1,4 @@
-//! Metrics of the knowledge actor and the guards, by constant names and with bounded labels.
+//! Metrics of the knowledge actor and the guards. Names are constants, and labels have bounded cardinality.
 
 use std::sync::Arc;
 
@@ -9,46 +9,46 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 /// Signals, by state.
 pub const KNOWLEDGE_SIGNALS: &str = "anthill_actors_knowledge_signals";
 
-/// Signals that were chosen for runs, by what became of them: `shown` or `withheld`.
+/// Signals selected for runs, by outcome: `shown` or `withheld`.
 pub const KNOWLEDGE_EXPOSURES_TOTAL: &str = "anthill_actors_knowledge_exposures_total";
 
-/// Runs that asked, by arm: `treated` or `control`.
+/// Recalls, by arm: `treated` or `control`.
 pub const KNOWLEDGE_RECALLS_TOTAL: &str = "anthill_actors_knowledge_recalls_total";
 
-/// Runs whose model was chosen by what was learned, by the provider of the model: names of models have no bound.
+/// Runs whose model was selected by learned routing, by provider. Model names would be an unbounded label.
 pub const KNOWLEDGE_ROUTED_RUNS_TOTAL: &str = "anthill_actors_knowledge_routed_runs_total";
 
-/// Proposals of runs, by what became of them: `taken` or `refused`.
+/// Lessons proposed by runs, by outcome: `taken` or `refused`.
 pub const KNOWLEDGE_PROPOSALS_TOTAL: &str = "anthill_actors_knowledge_proposals_total";
 
-/// What the layer adds to the outcome of a run, by bound of the 95 % interval: `mean`, `low`, `high`.
+/// The score gain per run from knowledge, by bound of the 95% interval: `mean`, `low` or `high`.
 pub const KNOWLEDGE_GAIN_RATIO: &str = "anthill_actors_knowledge_gain_ratio";
 
-/// The same from the control arm alone.
+/// The score gain, estimated only against the control group.
 pub const KNOWLEDGE_CONTROL_DIFFERENCE_RATIO: &str = "anthill_actors_knowledge_control_difference_ratio";
 
-/// The gain relative to the outcome without the layer.
+/// The gain relative to the score without knowledge.
 pub const KNOWLEDGE_LIFT_RATIO: &str = "anthill_actors_knowledge_lift_ratio";
 
-/// Share of what was shown of late that had few runs behind it.
+/// The fraction of recently shown signals that had evidence from few runs.
 pub const KNOWLEDGE_NOVELTY_RATIO: &str = "anthill_actors_knowledge_novelty_ratio";
 
 /// Below this novelty the fleet has stopped trying anything new, and an alert is due.
 pub const KNOWLEDGE_NOVELTY_RATIO_MIN: f64 = 0.01;
 
-/// Regimes that were bumped.
+/// The number of times that the knowledge about a kind of task was found to be outdated.
 pub const KNOWLEDGE_REGIME_BUMPS: &str = "anthill_actors_knowledge_regime_bumps";
 
-/// Tool calls that a guard matched, by what became of them: `blocked`, `warned`, `advised` or `probed`.
+/// Tool calls that a guard matched, by verdict: `blocked`, `warned`, `advised` or `probed`.
 pub const KNOWLEDGE_GUARDED_CALLS_TOTAL: &str = "anthill_actors_knowledge_guarded_calls_total";
 
-/// Bytes of the exchange with other nodes, by direction: `in` or `out`.
+/// Bytes exchanged with other nodes, by direction: `in` or `out`.
 pub const KNOWLEDGE_GOSSIP_BYTES_TOTAL: &str = "anthill_actors_knowledge_gossip_bytes_total";
 
-/// Facts of other nodes that were news.
+/// New facts received from other nodes.
 pub const KNOWLEDGE_GOSSIP_ENTRIES_TOTAL: &str = "anthill_actors_knowledge_gossip_entries_total";
 
-/// Facts and messages of other nodes that were refused, by why: see `anthill_gossip::Refused`.
+/// Rejected facts and messages from other nodes, by reason; see `anthill_gossip::Refused`.
 pub const KNOWLEDGE_GOSSIP_REFUSALS_TOTAL: &str = "anthill_actors_knowledge_gossip_refusals_total";
 
 /// Facts that a peer has written and this node lacks, by the peer's name.
@@ -57,13 +57,13 @@ pub const KNOWLEDGE_MISSING_FACTS: &str = "anthill_actors_knowledge_missing_fact
 /// Age of the newest evidence from another node.
 pub const KNOWLEDGE_REPLICA_LAG_SECONDS: &str = "anthill_actors_knowledge_replica_lag_seconds";
 
-/// Texts that were to be embedded, by what they were and by what became of them.
+/// Texts submitted for embedding, by kind (`task` or `signal`) and outcome.
 pub const KNOWLEDGE_EMBEDDINGS_TOTAL: &str = "anthill_actors_knowledge_embeddings_total";
 
-/// Rows of the store that could not be read when the knowledge was opened.
+/// Rows that were unreadable when the knowledge store was opened.
 pub const KNOWLEDGE_DAMAGED_ROWS: &str = "anthill_actors_knowledge_damaged_rows";
 
-/// Writes that failed; after the first one nothing more is taken in.
+/// Failed writes. After the first one, all updates are rejected.
 pub const KNOWLEDGE_WRITE_FAILURES_TOTAL: &str = "anthill_actors_knowledge_write_failures_total";
 
 /// Registers the description of each metric.
@@ -166,7 +166,7 @@ fn describe_exchange() {
     );
 }
 
-/// Counters with one label, the label, and its values.
+/// The single-label counters to initialize, each with its label and the label's values.
 const KNOWN: [(&str, &str, &[&str]); 6] = [
     (KNOWLEDGE_EXPOSURES_TOTAL, "outcome", &["shown", "withheld"]),
     (KNOWLEDGE_RECALLS_TOTAL, "arm", &["treated", "control"]),
@@ -195,7 +195,8 @@ const KNOWN: [(&str, &str, &[&str]); 6] = [
     ),
 ];
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Initializes counters to zero. A counter that first appears with an event shows no increase, so its alert would not
+/// fire.
 fn begin_at_zero() {
     for name in [KNOWLEDGE_GOSSIP_ENTRIES_TOTAL, KNOWLEDGE_WRITE_FAILURES_TOTAL] {
         counter!(name).increment(0);
@@ -212,7 +213,7 @@ fn begin_at_zero() {
     }
 }
 
-/// Starts the counter of a provider that a job may call at zero.
+/// Initializes the counter of a provider that a job may call to zero.
 pub fn provider_known(name: &str) {
     counter!(KNOWLEDGE_ROUTED_RUNS_TOTAL, "provider" => name.to_owned()).increment(0);
 }
@@ -253,7 +254,7 @@ pub(crate) fn knowledge_bytes(direction: &'static str, bytes: usize) {
     counter!(KNOWLEDGE_GOSSIP_BYTES_TOTAL, "direction" => direction).increment(bytes as u64);
 }
 
-/// Tells how many facts are missing that a peer has written.
+/// Records how many of a peer's facts this node lacks.
 pub fn missing_facts(peer: Arc<str>, facts: u64) {
     gauge!(KNOWLEDGE_MISSING_FACTS, "peer" => peer).set(facts as f64);
 }
@@ -262,7 +263,7 @@ pub(crate) fn knowledge_damaged(rows: usize) {
     gauge!(KNOWLEDGE_DAMAGED_ROWS).set(rows as f64);
 }
 
-/// `of` is `task` or `signal`.
+/// Records an embedding request. `of` is `task` or `signal`.
 pub(crate) fn knowledge_embedded<T, E>(of: &'static str, answer: &Result<T, E>, texts: usize) {
     let outcome = if answer.is_ok() { "made" } else { "failed" };
     counter!(KNOWLEDGE_EMBEDDINGS_TOTAL, "of" => of, "outcome" => outcome).increment(texts as u64);

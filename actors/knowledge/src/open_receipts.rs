@@ -1,6 +1,7 @@
-//! The receipts of external agents that this node issued and that have no outcome yet, and counts of all of them.
+//! Tracks the receipts that this node issued to external agents and that await an outcome, with totals per tenant.
 //!
-//! A receipt counts only while it is listed here, and leaves the list in the batch that stores its outcome.
+//! An outcome counts only while its receipt is listed here. The receipt is removed in the same batch that stores the
+//! outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +28,12 @@ type Issued = (u64, ReceiptId);
 #[derive(Debug, Default)]
 pub(super) struct OpenReceipts {
     by_holder: BTreeMap<Holder, BTreeSet<Issued>>,
-    /// The counts by tenant.
+    /// The receipt totals, by tenant.
     pub(super) reporting: BTreeMap<u128, Reporting>,
 }
 
 impl OpenReceipts {
-    /// Reads a stored row, and returns whether it belongs here.
+    /// Loads a stored row if it has one of this module's prefixes, and returns whether it did.
     pub(super) fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
         let invalid = || format!("invalid key of {} bytes", key.len());
         if let Some(rest) = key.strip_prefix(OPEN_KEY) {
@@ -54,7 +55,7 @@ impl OpenReceipts {
         Ok(true)
     }
 
-    /// Adds a receipt, and returns those of its holder that no longer fit.
+    /// Adds a receipt. Evicts and returns its holder's oldest receipts beyond `open_max`.
     pub(super) fn open(&mut self, receipt: &Receipt, open_max: usize, ledger: &mut Ledger) -> Vec<ReceiptId> {
         let (holder, issued) = entry_of(receipt);
         self.count(receipt, ledger, |arm| arm.issued += 1);
@@ -71,7 +72,7 @@ impl OpenReceipts {
             .is_some_and(|open| open.contains(&issued))
     }
 
-    /// Counts a receipt as reported, if it is open.
+    /// Removes a receipt and counts it as reported, if it is open.
     pub(super) fn close(&mut self, receipt: &Receipt, cost_micro: Option<u64>, ledger: &mut Ledger) {
         let (holder, issued) = entry_of(receipt);
         if self
@@ -88,7 +89,7 @@ impl OpenReceipts {
         }
     }
 
-    /// Removes and returns the receipts that were issued before a time.
+    /// Removes and returns the receipts that were issued earlier than `before`.
     pub(super) fn expire(&mut self, before: u64, ledger: &mut Ledger) -> Vec<ReceiptId> {
         let mut expired = Vec::new();
         self.by_holder.retain(|holder, open| {
@@ -112,7 +113,7 @@ impl OpenReceipts {
     }
 }
 
-/// Removes the oldest receipt while `is_over` holds for their number and its time.
+/// Removes and returns the oldest receipts while `is_over(count, oldest_time)` is true.
 fn drop_oldest(
     holder: Holder,
     open: &mut BTreeSet<Issued>,

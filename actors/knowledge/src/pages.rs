@@ -1,23 +1,22 @@
-//! All receipts of a store, page by page: there may be millions.
+//! Paginated iteration over a store's receipts, of which there may be millions.
 
 use anthill_contracts::id::ReceiptId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore, ReceiptRow};
 
-/// Receipts that are read, and removed, at once. Runs that wait for their own receipts come in between.
+/// The number of receipts that are read or deleted at a time, so that lookups for runs are served in between.
 const PAGE_ROWS: usize = 250;
 
-/// A walk over all receipts, the oldest first. It misses none that stays, whatever is removed meanwhile.
+/// A cursor over all receipts, oldest first. Concurrent deletions never make it skip a remaining receipt.
 pub(super) struct Pages<'a> {
     store: &'a dyn KnowledgeStore,
-    /// The last one that was answered.
+    /// The last receipt returned.
     last: Option<(Timestamp, ReceiptId)>,
-    /// How many of its millisecond were answered: the store begins a list with all of these.
+    /// The number of returned receipts with the same timestamp as `last`. The next query returns these again.
     ties: usize,
 }
 
 impl<'a> Pages<'a> {
-    /// From the first one on.
     pub(super) fn of(store: &'a dyn KnowledgeStore) -> Self {
         Self {
             store,
@@ -26,7 +25,7 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// The next ones; nothing behind the last.
+    /// Returns the next page, or `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<ReceiptRow>>, KnowledgeError> {
         let from = self.last.map_or(Timestamp(0), |(at, _)| at);
         let mut rows = self.store.receipts_since(from, self.ties + PAGE_ROWS).await?;

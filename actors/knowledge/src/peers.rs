@@ -1,7 +1,7 @@
-//! What the other nodes of a fleet tell the knowledge, and what they ask it.
+//! Handles events and queries from the other nodes of a fleet.
 //!
-//! The links call the handle as they call any port, so they know nothing of the actor behind it. Rejected: an actor between
-//! the two, which would be one more queue that a busy peer fills.
+//! Peer links call the handle like any other port, and are independent of the actor. There is no intermediate actor,
+//! because it would be one more queue for a busy peer to fill.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl PeerEvents for KnowledgeHandle {
     fn arrived(&self, from: u64, message: Vec<u8>) {
         let word = Word::Arrived { from, message };
         if let Ok(mailbox) = self.arrivals.get() {
-            // What finds no room is asked for again.
+            // If the mailbox is full, the facts are requested again later.
             let _ = mailbox.try_send(KnowledgeMessage::Exchange { word });
         }
     }
@@ -52,7 +52,7 @@ impl PeerDesk for KnowledgeHandle {
     }
 }
 
-/// How many runs of this node were shown one of these signals, and in how many jobs.
+/// Counts this node's runs that were shown any of `signals`, and the jobs that they belong to.
 async fn exposures(knowledge: &KnowledgeHandle, signals: Vec<SignalId>) -> Result<PeerAnswer, String> {
     if signals.len() > PeerQuestion::SIGNALS_MAX {
         return Err(format!(
@@ -63,9 +63,9 @@ async fn exposures(knowledge: &KnowledgeHandle, signals: Vec<SignalId>) -> Resul
     }
     let store = Arc::clone(&knowledge.store);
     let room = Arc::clone(&knowledge.looks).acquire_owned().await;
-    // Reading all receipts takes a while where they are many, and the loops of the runtime must not wait for that.
+    // Scanning many receipts is slow, and must not block the runtime's threads.
     let looking = spawn_blocking(move || {
-        // It is held until the look has ended, also where the node that asks does not wait for that.
+        // Hold the permit until the scan ends, even if the peer stops waiting.
         let _room = room;
         Handle::current().block_on(exposed(&*store, &signals))
     });

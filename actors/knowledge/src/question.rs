@@ -1,4 +1,4 @@
-//! What waits until it is known what the store holds of a receipt; then it is decided from memory alone.
+//! Requests that wait for a receipt lookup in the store, and are then served from memory.
 
 use anthill_contracts::id::ReceiptId;
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
@@ -9,15 +9,15 @@ use anthill_signals::choice::retrieval::Vector;
 use super::Reply;
 use super::archive::Archive;
 
-/// What waits for the store's word on a receipt.
+/// A request about a run, which needs the run's receipt to be looked up first.
 pub(super) enum Question {
-    /// What a run is to be shown.
+    /// Selects the signals to show to a run.
     Recall {
         ask: Box<RecallRequest>,
         vector: Option<Vector>,
         reply: Reply<Receipt>,
     },
-    /// How a run ended.
+    /// Records the outcome of a run.
     Conclude {
         conclusion: Box<RunReport>,
         reply: Reply<()>,
@@ -25,7 +25,6 @@ pub(super) enum Question {
 }
 
 impl Question {
-    /// The receipt that it is about.
     pub(super) const fn receipt_id(&self) -> ReceiptId {
         match self {
             Self::Recall { ask, .. } => ask.receipt_id,
@@ -33,7 +32,8 @@ impl Question {
         }
     }
 
-    /// Removes the outcomes of a run that a node of the cluster has counted, so that its conclusion only closes the receipt.
+    /// Clears the run's outcomes if a node of the cluster has already counted them, so that the conclusion only closes
+    /// the receipt.
     pub(super) async fn drop_counted(&mut self, archive: Option<&Archive>) -> Result<(), KnowledgeError> {
         if let (Self::Conclude { conclusion, .. }, Some(archive)) = (self, archive)
             && !conclusion.outcomes.is_empty()
@@ -44,9 +44,9 @@ impl Question {
         Ok(())
     }
 
-    /// Answers that it cannot be decided.
+    /// Replies with an error.
     pub(super) fn fail(self, error: KnowledgeError) {
-        // An asker that is gone by now needs no answer.
+        // The caller may have stopped waiting.
         match self {
             Self::Recall { reply, .. } => drop(reply.send(Err(error))),
             Self::Conclude { reply, .. } => drop(reply.send(Err(error))),
@@ -54,7 +54,7 @@ impl Question {
     }
 }
 
-/// Tells how the model of a run was chosen, where it was.
+/// Logs the models that routing considered, if it selected the run's model.
 pub(super) fn told(receipt: &Receipt) {
     let Some(model) = &receipt.model else { return };
     for other in &receipt.weighed {

@@ -12,7 +12,7 @@ use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore, Receip
 use super::kept::receipt_of;
 use super::pages::Pages;
 
-/// Decides which receipts of existing jobs have expired.
+/// The rule for when receipts of existing jobs expire.
 #[derive(Debug, Clone, Default)]
 pub struct ReceiptExpiry {
     /// Receipts issued before this time have expired.
@@ -21,8 +21,10 @@ pub struct ReceiptExpiry {
     pub exempt: BTreeSet<JobId>,
 }
 
-/// Deletes the receipts that have expired or whose jobs are gone, or only counts them. Returns their number and bytes. A damaged
-/// or external receipt names no job, so only its age counts. `gone_among` is asked once for each page.
+/// Deletes the receipts that have expired or whose jobs are gone, and returns their count and size in bytes. With
+/// `dry_run`, only counts them.
+///
+/// A corrupt or external receipt has no job, so only its age matters. `gone_among` is called once per page.
 pub async fn collect_receipts<F: Future<Output = Result<BTreeSet<JobId>, UserError>>>(
     store: &dyn KnowledgeStore,
     expiry: &ReceiptExpiry,

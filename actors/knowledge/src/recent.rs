@@ -1,4 +1,4 @@
-//! Receipts of late: most questions about a receipt come soon after it was issued, and need no look into the store.
+//! A cache of recent receipts. Most requests for a receipt arrive soon after it is issued, and need no store lookup.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,16 +8,16 @@ use anthill_contracts::knowledge::signal::Receipt;
 use super::KnowledgeHandle;
 use super::kept::ConclusionRow;
 
-/// Receipts that are remembered without asking the store. More than may wait in the mailbox, so that no answer of the
-/// store about a receipt can be older than what is remembered of it.
+/// The capacity of the cache. It exceeds that of the mailbox, so that an entry outlives any queued store lookup that
+/// predates it.
 const RECENT_MAX: usize = 4 * KnowledgeHandle::WAITING_MAX;
 
-/// Receipts of late, and whether their runs have ended.
+/// Recent receipts, each with whether its run has concluded.
 #[derive(Default)]
 pub(super) struct Recent {
     pub(super) receipts: HashMap<ReceiptId, (Receipt, bool)>,
     order: VecDeque<ReceiptId>,
-    /// The latest conclusions, which a read of the store may have missed, each with the number of its writes in `written`.
+    /// The latest conclusions, which a store read may have missed. Each has a count of its entries in `written`.
     conclusions: HashMap<ReceiptId, (ConclusionRow, usize)>,
     written: VecDeque<ReceiptId>,
 }

@@ -1,4 +1,5 @@
-//! The actor's periodic work. With much knowledge, the part that reads every fact runs on a blocking thread.
+//! The actor's periodic maintenance. For a large knowledge base, the survey that reads every fact runs on a blocking
+//! thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +14,13 @@ use super::{KnowledgeMessage, KnowledgeState, metrics};
 /// The time between two ticks.
 pub(super) const TICK: Duration = Duration::from_secs(10);
 
-/// Computing the metrics may take one part in this many of a core's time.
+/// Computing the metrics may use at most `1 / STATS_SHARE` of one core.
 pub(super) const STATS_SHARE: u128 = 100;
 
-/// The same for surveys.
+/// Surveys may use at most `1 / SURVEY_SHARE` of one core.
 pub(super) const SURVEY_SHARE: u128 = 20;
 
-/// When the costly work is due, in ticks.
+/// The current tick, and the ticks at which expensive work is next due.
 #[derive(Default)]
 pub(super) struct Schedule {
     now: u64,
@@ -27,7 +28,8 @@ pub(super) struct Schedule {
     survey: u64,
 }
 
-/// A survey's findings, and the figures for the metrics, each with the time that it took. A survey that panicked has found nothing.
+/// A survey's findings and the statistics for the metrics, each with its duration. There are no findings if the survey
+/// panicked.
 #[derive(Default)]
 pub(super) struct Surveyed {
     findings: Option<Findings>,
@@ -36,7 +38,7 @@ pub(super) struct Surveyed {
 }
 
 impl Schedule {
-    /// Returns the tick at which work that took this long may run again.
+    /// Returns the tick at which work that ran for `took` may run again.
     pub(super) fn after(&self, took: Duration, share: u128) -> u64 {
         let pause = took.as_nanos() * share / TICK.as_nanos();
         self.now
@@ -79,7 +81,8 @@ impl KnowledgeState {
             metrics::knowledge_stats(&stats);
             self.schedule.stats = self.schedule.after(took, STATS_SHARE);
         }
-        // A peer may have said that nothing is missing, which is no fact. A node passes on what its counts cover.
+        // Versions can advance without a new fact, when a peer confirms that nothing is missing. Persist them, because
+        // a node only forwards facts that its versions cover.
         if self.exchange.is_some() && self.base.versions() != self.versions_kept {
             self.keep_node();
         }
@@ -108,7 +111,7 @@ impl KnowledgeState {
         };
         self.tasks.spawn(async move {
             let surveyed = Box::new(spawn_blocking(run).await.unwrap_or_default());
-            // An actor that is gone needs no findings; the next one makes its own.
+            // If the actor has stopped, its successor runs its own survey.
             let _ = myself.send_message(Mail::own(KnowledgeMessage::Surveyed { surveyed }));
         });
     }

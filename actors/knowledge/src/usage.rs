@@ -1,4 +1,4 @@
-//! Questions about the use of lessons: what work has cost, where a job's lessons come from, and which runs have ended.
+//! Usage of lessons: the cost of work, the origin of a job's lessons, and a feed of finished runs.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,12 @@ use super::erasure::Visit;
 use super::{KnowledgeHandle, KnowledgeMessage, kept};
 
 impl KnowledgeHandle {
-    /// Makes the counts of showings and costs durable.
+    /// Persists the exposure and cost counters.
     pub async fn flush_counters(&self) -> Result<(), KnowledgeError> {
         self.visit(|base, now| ((), base.flush_counters(now))).await
     }
 
-    /// Returns the lessons that were first learned in these jobs, and the origin of those that they have used.
+    /// Returns the lessons that were first learned in `jobs`, and the origin of each lesson in `used`.
     pub async fn lessons_of(
         &self,
         jobs: BTreeSet<JobId>,
@@ -63,7 +63,7 @@ impl KnowledgeHandle {
             .collect())
     }
 
-    /// Returns the reports of the runs of jobs from now on. A slow reader misses some.
+    /// Subscribes to the reports of job runs that finish from now on. A slow reader misses some.
     pub fn ended_runs(&self) -> broadcast::Receiver<RunReport> {
         self.ended.subscribe()
     }

@@ -1,4 +1,4 @@
-//! What people and new jobs tell the knowledge, and the knowledge as people look at it.
+//! Commands and queries on the knowledge base for operators and new jobs: contribution, revocation, import and reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,48 +27,44 @@ use super::kept::{self, Kept};
 use super::pages::Pages;
 use super::{ExchangeArguments, KnowledgeHandle, KnowledgeMessage};
 
-/// A run that was shown something that is revoked.
+/// A run that was shown a revoked signal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exposed {
-    /// The receipt.
     pub receipt_id: ReceiptId,
-    /// The tenant.
     pub tenant: TenantId,
-    /// The job.
     pub job_id: JobId,
-    /// The task.
     pub task_id: TaskId,
-    /// Which of the revoked signals it was shown.
+    /// The revoked signals that the run was shown.
     pub signals: Vec<SignalId>,
-    /// When.
+    /// The time at which the receipt was issued.
     pub at: Timestamp,
 }
 
-/// What a revocation reaches.
+/// The effects of a revocation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RevokeReport {
-    /// The signals that are out of use now.
     pub revoked: Revoked,
-    /// Runs on this node that were shown one of them, as far back as receipts are kept.
+    /// The runs on this node that were shown a revoked signal, limited by receipt retention.
     pub exposed: Vec<Exposed>,
 }
 
-/// The knowledge as people look at it, without a node and beside a running one.
+/// A copy of the knowledge base for inspection. It can be read with or without a running node.
 pub struct KnowledgeReport {
-    /// The facts and their readings.
+    /// The facts and the state derived from them.
     pub base: KnowledgeBase,
-    /// The node's number in them; 0 where it has not written any.
+    /// The node's number, or 0 if it has not written anything.
     pub node: u64,
-    /// What guards of this node have seen when they blocked, by tenant and signal; none of those that never have.
+    /// The breakers of this node's guards, by tenant and signal. Guards that have never blocked are absent.
     pub breakers: BTreeMap<(u128, SignalId), Breaker>,
-    /// Rows that could not be read.
+    /// The number of unreadable rows.
     pub damaged: usize,
     /// The counts of external agents' receipts, by tenant.
     pub reporting: BTreeMap<u128, Reporting>,
 }
 
 impl KnowledgeReport {
-    /// Reads what a store holds. Who the node is and what it has come to, the store says; the rest is taken as it is given.
+    /// Loads a report from `store`. The facts, node identity and stream versions come from the store, and everything
+    /// else from `opening`.
     pub async fn open(store: &dyn KnowledgeStore, opening: Opening) -> Result<Self, KnowledgeError> {
         let kept = Kept::load(store).await?;
         let (node, inc, versions) = kept
@@ -92,7 +88,7 @@ impl KnowledgeReport {
     }
 }
 
-/// Runs that were shown one of these signals, oldest first.
+/// Returns the runs that were shown any of `signals`, oldest first.
 pub async fn exposed(
     store: &dyn KnowledgeStore,
     signals: &[SignalId],
@@ -131,8 +127,8 @@ pub async fn exposed(
 }
 
 impl KnowledgeHandle {
-    /// What runs were shown of which this knowledge does not know how they ended, newest first, at most `receipts_max`,
-    /// as far back as receipts are kept. What cannot be read is passed over.
+    /// Returns up to `receipts_max` stored receipts that have no conclusion, newest first. Unreadable receipts are
+    /// skipped.
     pub async fn open_receipts(&self, receipts_max: usize) -> Result<Vec<Receipt>, KnowledgeError> {
         let rows = self.store.open_receipts(Timestamp(0), receipts_max).await?;
         Ok(rows.iter().filter_map(|row| kept::receipt_of(row).ok()).collect())
@@ -143,12 +139,12 @@ impl KnowledgeHandle {
         self.call(|reply| KnowledgeMessage::GetReaders { reply }).await
     }
 
-    /// Returns a copy of the current knowledge for reports, with the index for queries of `scope`.
+    /// Returns a copy of the current knowledge base for reports, including the search index for `scope`.
     pub async fn report(&self, scope: Option<ScopePath>) -> Result<KnowledgeReport, KnowledgeError> {
         self.call(|reply| KnowledgeMessage::Report { scope, reply }).await
     }
 
-    /// Returns the track records of options, in their order.
+    /// Returns the track record of each of `options`, in order.
     pub async fn track_records(
         &self,
         tenant: &TenantId,
@@ -166,7 +162,7 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Returns those of the signals that a tenant may read.
+    /// Returns the subset of `signals` that a tenant may read.
     pub async fn readable(
         &self,
         signals: Vec<SignalId>,
@@ -188,7 +184,7 @@ impl KnowledgeHandle {
             .await
     }
 
-    /// Takes in a signal of a person or of another program; answers when it is durable.
+    /// Adds a signal contributed by a person or another program. Returns once it is durable.
     pub async fn contribute(&self, contribution: Contribution) -> Result<Contributed, KnowledgeError> {
         self.contribute_as(contribution, None).await
     }
@@ -206,8 +202,8 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Takes signals out of use, with everything that was made of them; answers when that is durable, with the runs
-    /// that were shown them.
+    /// Revokes signals and everything derived from them. Once that is durable, returns them with the runs that were
+    /// shown them.
     pub async fn revoke(
         &self,
         what: Revocation,
@@ -227,7 +223,7 @@ impl KnowledgeHandle {
         Ok(RevokeReport { revoked, exposed })
     }
 
-    /// Takes in a snapshot; answers when everything new in it is durable.
+    /// Imports an exported snapshot. Returns once all its new facts are durable.
     pub async fn import(&self, snapshot: &[u8]) -> Result<Received, KnowledgeError> {
         let facts = read_snapshot(snapshot).map_err(|error| {
             let detail = error.to_string();
@@ -239,8 +235,8 @@ impl KnowledgeHandle {
         self.call(|reply| KnowledgeMessage::Import { facts, reply }).await
     }
 
-    /// Takes in what the bundle of a new job knows from the start, as said by a person of the job's tenant. What is known
-    /// already changes nothing.
+    /// Adds the prior lessons and strategies of a new job's bundle, as if a person of the job's tenant had contributed
+    /// them. Known ones are unaffected.
     pub async fn learn_prior(
         &self,
         spec: &JobSpec,
@@ -254,11 +250,10 @@ impl KnowledgeHandle {
             let text = lesson.text.clone();
             (lesson.scope.clone(), lesson.polarity, SignalBody::Text { text })
         });
-        // Gathered first: no iterator over the bundle is held while the knowledge answers, so jobs can be submitted from
-        // tasks that move between threads.
+        // Collect first. Holding the iterator across an await would make the future `!Send`.
         let known: Vec<_> = lessons.chain(ways(bundle)).collect();
         for (scope, polarity, body) in known {
-            // A strategy is only ever chosen for a bundle that lists it.
+            // Strategies need no version, because they are only chosen for a bundle that lists them.
             let version = version.filter(|_| matches!(body, SignalBody::Text { .. }));
             let contribution = Contribution {
                 scope,
@@ -279,30 +274,30 @@ impl KnowledgeHandle {
         Ok(())
     }
 
-    /// Exchanges facts with other nodes from now on, also after a restart of the actor.
+    /// Starts replicating facts with other nodes. This also applies after the actor restarts.
     pub fn begin_exchange(&self, exchange: ExchangeArguments) {
         self.fleet.exchange.send_replace(Some(exchange));
     }
 
-    /// This node, as its peers are to know it; the receiver hears of each tenant that it works for from then on. Without
-    /// a number until an exchange has begun.
+    /// Subscribes to the description of this node for its peers, which changes when a tenant is added. It has no node
+    /// number until replication has started.
     pub fn card(&self) -> watch::Receiver<PeerCard> {
         self.fleet.card.subscribe()
     }
 
-    /// The node works for these tenants from now on, so it gets what is known for them before their first job. Those of
-    /// jobs need not be told.
+    /// Adds tenants that this node serves, so that it receives their knowledge before their first job. The tenants of
+    /// jobs are added automatically.
     pub fn work_for(&self, tenants: &[TenantId]) {
         self.fleet.work_for(tenants.iter().map(Origin::tenant_number));
     }
 
-    /// Facts that each peer has written and this node lacks, as far as the peer has said.
+    /// Returns the number of each peer's facts that this node lacks, based on the peer's last report.
     pub fn lags(&self) -> BTreeMap<u64, u64> {
         self.fleet.lags.borrow().clone()
     }
 }
 
-/// Every way of working that a role of a bundle lists, each to be tried on tasks of its kind.
+/// Returns a signal for each strategy that a bundle's roles list, scoped to the role's kind of task.
 fn ways(bundle: &Bundle) -> impl Iterator<Item = (ScopePath, Polarity, SignalBody)> {
     bundle.roles.iter().flat_map(|(name, role)| {
         let scope = role.kind_of_tasks(name);

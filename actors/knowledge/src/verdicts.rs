@@ -1,7 +1,9 @@
-//! People's verdicts. A verdict replaces the conclusion of its run: the earlier credit is subtracted and its own is added.
+//! Verdicts by people. A verdict replaces its run's conclusion: the earlier credit is subtracted and the verdict's is
+//! added.
 //!
-//! Only the node that credited a run can subtract it. In a cluster any node accepts a verdict and publishes the revised conclusion
-//! as a fact, and the others take their credit back when it arrives. Forwarding the verdict would fail while that node is down.
+//! Only the node that credited a run can subtract the credit. In a cluster, any node accepts a verdict and publishes
+//! the revised conclusion as a fact, and the others retract their credit when it arrives. Verdicts are not forwarded to
+//! the crediting node, because that would fail while it is down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,17 +23,17 @@ use anthill_signals::facts::fact::Fact;
 use super::kept::{self, ConclusionRow, StoredVerdict};
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply};
 
-/// Overruled runs that are read and taken back at once.
+/// The number of overruled runs that are loaded and retracted at a time.
 const BATCH_RUNS: usize = 64;
 
-/// The terms on which a job teaches.
+/// The job settings and source that determine how a verdict is applied.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Teaching {
-    /// The key of its bundle's version.
+    /// The key of the job's bundle version.
     pub version: Option<Digest>,
-    /// How far its lessons are shared.
+    /// The visibility of the verdict's lesson.
     pub share: Visibility,
-    /// Whether the verdict is an end user's, which replaces no other source's.
+    /// Whether the verdict is from an end user, and so cannot replace a verdict from any other source.
     pub is_of_end_user: bool,
 }
 
@@ -40,17 +42,17 @@ pub struct Teaching {
 pub struct JudgedRun {
     /// Whether the verdict is new or differs from the last one.
     pub is_changed: bool,
-    /// Its lesson.
+    /// The lesson that the verdict taught, if any.
     pub lesson: Option<Proposed>,
-    /// The lesson of the verdict that it replaced, if that is another one.
+    /// The lesson of the replaced verdict, if it differs from the new one.
     pub withdrawn: Option<SignalId>,
 }
 
-/// A run as it was read from the store.
+/// A run loaded from the store.
 pub(super) struct StoredRun {
     pub(super) receipt: Receipt,
     pub(super) conclusion: Option<ConclusionRow>,
-    /// A verdict of format 3 or older, which was credited beside the outcome under its own receipt.
+    /// A verdict in format 3 or older, which was credited under a separate receipt in addition to the outcome.
     pub(super) added_verdict: Option<Box<Self>>,
 }
 
@@ -68,13 +70,13 @@ pub(super) enum VerdictMessage {
         teaching: Teaching,
         reply: Reply<JudgedRun>,
     },
-    /// Asks for the conclusion that holds in the cluster, if its verdict rejects a task's result.
+    /// Returns the task's winning conclusion in the cluster, if its verdict rejects the result.
     Rejection {
         tenant: TenantId,
         task_id: TaskId,
         reply: Reply<Option<ConclusionRow>>,
     },
-    /// Own mail: a batch of [`Overruled`] was read.
+    /// Internal: a batch of [`Overruled`] has been loaded.
     OverruledRead { runs: Vec<StoredRun> },
 }
 
@@ -103,7 +105,7 @@ fn rejects(row: &ConclusionRow) -> bool {
 }
 
 impl KnowledgeHandle {
-    /// Returns the receipt of the last worker of a task, if this node has it.
+    /// Returns the receipt of a task's last worker, if this node has it.
     pub async fn worker_receipt(&self, task_id: TaskId) -> Result<Option<Receipt>, KnowledgeError> {
         for tier in (0..RoutingSpec::MODELS_MAX).rev() {
             if let Some(row) = self.store.receipt(worker_receipt(task_id, tier)).await? {
@@ -113,7 +115,7 @@ impl KnowledgeHandle {
         Ok(None)
     }
 
-    /// Keeps the answer cache from serving these replies again. Returns when that is durable.
+    /// Prevents the answer cache from serving these replies again. Returns once that is durable.
     pub async fn reject_replies(
         &self,
         tenant: &TenantId,
@@ -129,7 +131,7 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Returns the conclusion of a task whose result a verdict rejects.
+    /// Returns a task's conclusion if a verdict has rejected its result. Errors are logged and yield `None`.
     pub(super) async fn rejection(&self, tenant: TenantId, task_id: TaskId) -> Option<ConclusionRow> {
         let found = self.find_rejection(tenant, task_id).await;
         found
@@ -223,7 +225,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Replaces a run's conclusion with a verdict. A verdict whose lesson is rejected changes nothing.
+    /// Replaces a run's conclusion with a verdict. Changes nothing if the verdict's lesson is rejected.
     pub(super) fn judge(
         &mut self,
         run: &StoredRun,
@@ -290,7 +292,7 @@ impl KnowledgeState {
         })
     }
 
-    /// Returns the verdict that holds among those that the nodes of a cluster have published.
+    /// Returns the winning verdict among the revisions that the cluster's nodes have published.
     pub(super) fn cluster_verdict(&self, receipt: &Receipt) -> Option<StoredVerdict> {
         self.holding_revision(&receipt.tenant, receipt.receipt_id)?
             .verdict
@@ -303,7 +305,8 @@ impl KnowledgeState {
             .max_by_key(|row| row.verdict)
     }
 
-    /// Queues the run of another node's revision, and stores this node's own: after a crash, only the archive may have it.
+    /// Handles a fact that revises a run. Another node's revision queues the run for retraction. This node's own
+    /// revision is stored, because after a crash it may exist only in the archive.
     pub(super) fn note_revision(&mut self, fact: &Fact) {
         if let Fact::Other { origin, other, .. } = fact
             && let Some(id) = revised_run(other)
@@ -316,7 +319,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Reads the next overruled runs beside the actor. One that cannot be read is retried at the next start.
+    /// Loads the next batch of overruled runs in the background. An unreadable run is retried at the next start.
     pub(super) fn read_overruled(&mut self) {
         if self.overruled.is_reading || self.overruled.runs.is_empty() {
             return;
@@ -327,7 +330,7 @@ impl KnowledgeState {
             .collect();
         let store = Arc::clone(&self.arguments.store);
         let myself = self.myself.clone();
-        // A receipt that was just accepted is not in the store yet.
+        // Wait for the pending batch, because a newly adopted receipt is not in the store yet.
         let (flushed, flushing) = tokio::sync::oneshot::channel();
         self.ledger.wait(Box::new(|outcome| drop(flushed.send(outcome))));
         self.tasks.spawn(async move {
@@ -349,7 +352,7 @@ impl KnowledgeState {
         });
     }
 
-    /// Takes back this node's credit and lesson, if another node's verdict holds.
+    /// Retracts this node's credit and lesson if another node's verdict wins.
     fn yield_to_cluster(&mut self, run: &StoredRun) {
         let holding = self.cluster_verdict(&run.receipt);
         let Some(holding) = holding.filter(|verdict| verdict.node != self.node) else {
@@ -365,7 +368,7 @@ impl KnowledgeState {
         }
     }
 
-    /// Returns this node's current conclusion of a run; an empty one if it has none.
+    /// Returns this node's current conclusion of a run, or an empty one.
     fn conclusion(&self, run: &StoredRun) -> ConclusionRow {
         let recent = self.recent.conclusion(run.receipt.receipt_id);
         let published = || {
@@ -382,7 +385,7 @@ impl KnowledgeState {
             .unwrap_or_default()
     }
 
-    /// Subtracts the credit of a conclusion and removes its outcomes, unless the withdrawal of its version subtracts them.
+    /// Subtracts a conclusion's credit and clears its outcomes, unless the withdrawal of its bundle version does that.
     fn take_back(&mut self, run: &StoredRun, row: &mut ConclusionRow) {
         if let Some(added) = &run.added_verdict {
             let mut added_row = self.conclusion(added);
@@ -421,7 +424,7 @@ impl KnowledgeState {
         Ok(lesson)
     }
 
-    /// Removes the lesson of a replaced verdict, unless the verdict that holds has the same.
+    /// Removes the lesson of a replaced verdict, unless the winning verdict has the same lesson.
     fn unteach(&mut self, receipt: &Receipt, replaced: Option<StoredVerdict>, holding: StoredVerdict) {
         if let Some(lesson) = replaced.and_then(|verdict| verdict.lesson)
             && holding.lesson != Some(lesson)
@@ -432,7 +435,7 @@ impl KnowledgeState {
     }
 
     fn revise(&mut self, receipt: &Receipt, mut row: ConclusionRow) {
-        // They have become lessons, and may be private to this node.
+        // The proposals have become lessons, and may be private to this node.
         row.proposals.clear();
         if self.arguments.archive.is_some() {
             let fact = self

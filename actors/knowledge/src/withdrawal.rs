@@ -1,8 +1,9 @@
-//! Withdraws what a version of a bundle has taught this node, once the version is rolled back.
+//! Withdraws what this node learned from a bundle version that has been rolled back.
 //!
-//! The version is first marked, so that its runs teach nothing more. Then its stored conclusions are read beside the actor, and
-//! taken back in the batch that marks it as done. A node that dies in between starts over. In a cluster the batch may have
-//! reached only the archive, so there it also counts as an outcome, which no node records twice.
+//! The version is marked first, so that its runs teach nothing more. Its stored conclusions are then loaded outside the
+//! actor, and retracted in the batch that marks the withdrawal as done. A node that dies in between starts over. In a
+//! cluster that batch may have reached only the archive, so it is also recorded there as an outcome, which the archive
+//! accepts only once.
 
 use std::sync::atomic::Ordering;
 
@@ -17,27 +18,27 @@ use super::pages::Pages;
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept};
 
 pub(super) enum WithdrawalMessage {
-    /// Marks a version. The reply is empty if it has been unlearned already.
+    /// Marks a version as withdrawn. Replies with `None` if it has already been unlearned.
     Begin {
         version: Digest,
         reply: Reply<Option<Box<Retraction>>>,
     },
     Finish {
         version: Digest,
-        /// Empty if the archive has the result already.
+        /// `None` if the archive already has the result.
         retraction: Option<Box<Retraction>>,
         reply: Reply<()>,
     },
 }
 
-/// Returns the outcome that stands for a node's withdrawal of a version.
+/// Returns the synthetic outcome that marks a node's withdrawal of a version in the archive.
 fn outcome(version: Digest, node: u64) -> (JobId, ReceiptId) {
     let receipt_id = ReceiptId::external(&[b"withdrawal", version.as_bytes(), &node.to_le_bytes()]);
     (JobId::external(receipt_id), receipt_id)
 }
 
 impl KnowledgeHandle {
-    /// Withdraws what was taught under a key, as far back as receipts are kept. Repeating it changes nothing.
+    /// Withdraws what was learned from a bundle version, limited by receipt retention. This is idempotent.
     pub async fn withdraw(&self, version: Digest) -> Result<(), KnowledgeError> {
         let beginning =
             self.call(|reply| KnowledgeMessage::Withdrawal(WithdrawalMessage::Begin { version, reply }));
@@ -51,7 +52,7 @@ impl KnowledgeHandle {
             None => false,
         };
         if is_archived {
-            // The batch may have arrived after this node's start.
+            // The batch may have reached the archive after this node started.
             self.catch_up().await?;
         }
         self.call(|reply| {
@@ -64,7 +65,8 @@ impl KnowledgeHandle {
         .await
     }
 
-    /// Adds the runs of a version in the order in which they were credited, so that each decays as it has in the knowledge.
+    /// Adds a version's runs to `retraction` in the order in which they were credited, so that each decays as it did in
+    /// the knowledge base.
     async fn gather(&self, version: Digest, retraction: &mut Retraction) -> Result<(), KnowledgeError> {
         let mut pages = Pages::of(&*self.store);
         let mut runs = Vec::new();
@@ -73,7 +75,7 @@ impl KnowledgeHandle {
                 let Some(ConclusionRow { taught, verdict, .. }) = kept::conclusion_of(row) else {
                     continue;
                 };
-                // A person's correction holds whichever version made the mistake.
+                // A person's correction stays valid regardless of which version made the mistake.
                 retraction.spare(verdict.and_then(|verdict| verdict.lesson).as_slice());
                 if taught.version == Some(version) {
                     runs.push((taught.at, row.receipt_id));

@@ -1,27 +1,26 @@
-//! The JSON objects of a model's text that may be its answer.
+//! Finds the JSON objects in a model's text that could be its answer.
 //!
-//! The text is read once, from left to right. Where an object parses, the whole of it is stepped over, so that a brace or a
-//! marker inside its strings means nothing. Between objects, markers say where thoughts begin and end. Every family of
-//! models has its own (`</think>`, `[/THINK]`, `◁/think▷`, `<|channel|>final<|message|>`), so a marker is known by its form
-//! and by a word for thinking in its name, and not by a list of all of them.
+//! The text is scanned once, from left to right. An object that parses is skipped as a whole, so braces and markers
+//! inside its strings are ignored. Between objects, markers delimit the model's reasoning. Each model family has its
+//! own (`</think>`, `[/THINK]`, `◁/think▷`, `<|channel|>final<|message|>`), so a marker is recognized by its shape and
+//! by a word such as "think" in its name. Stripping a fixed list of per-family prefixes is not used, because the list
+//! is never complete and it truncates answers that quote a marker.
 //!
-//! What stands before the end of thoughts is dropped, whether their beginning was marked or not: servers that add the
-//! beginning to the prompt leave it out of the answer. What stood before a marked beginning is kept for an answer that
-//! thinks once more behind its end. Thoughts that never end hold no answer, but for an object that is the last thing in the
-//! text: then the end was forgotten.
+//! Objects before an end marker are dropped even without a start marker, because some servers put the start marker in
+//! the prompt. Objects before an explicit start marker are retained as a fallback, in case the model reasons again
+//! after answering. Unterminated reasoning contains no answer, unless an object is the last thing in the text, in which
+//! case the model only forgot the end marker.
 //!
-//! An object that was meant as one and did not parse drops every object before it and within it: those are drafts or pieces,
-//! and what was to replace them is better asked for again than guessed at.
+//! A malformed object discards all objects before and inside it. They are drafts or fragments, and requesting the
+//! answer again is better than guessing.
 //!
-//! Rejected: a list of patterns for each family, cut off the front of the text. It was always one model short, and it cut
-//! answers that quote such a marker.
-//!
-//! The work grows with the text: [`Objects::work`] counts the bytes that were looked at. An object that does not parse is
-//! read again from its next brace, at most as often as JSON may be nested; one that the end of the text cuts off ends it.
+//! The cost is linear in the text, and [`Objects::work`] counts the bytes scanned. A malformed object is rescanned from
+//! its next brace, at most once per allowed JSON nesting level. An object truncated by the end of the text ends the
+//! scan.
 
 use serde_json::{Deserializer, Value};
 
-/// Words for thinking, as the names of markers have them.
+/// Words that identify a reasoning marker by its name.
 const THINKING: [&str; 8] = [
     "think",
     "thought",
@@ -32,52 +31,52 @@ const THINKING: [&str; 8] = [
     "ponder",
     "rumina",
 ];
-/// Most bytes of a marker.
+/// Maximum length of a marker.
 const MARKER_BYTES_MAX: usize = 48;
 
-/// What was found in a text.
+/// The result of scanning a text for JSON objects.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Objects {
-    /// The objects that may be the answer, in their order.
+    /// The candidate objects, in text order.
     pub values: Vec<Value>,
-    /// What is wrong with the JSON, where there is no object or one that was meant did not parse.
+    /// The error message, if there is no object or one is malformed.
     pub flaw: Option<String>,
-    /// Bytes that were looked at.
     pub work: u64,
 }
 
-/// What a marker says.
+/// The start or end of a reasoning section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Marker {
     Begin,
     End,
 }
 
-/// The search as far as it has come.
+/// The state of a scan.
 #[derive(Default)]
 struct Search {
     values: Vec<Value>,
-    /// What stood before the thoughts that have ended last, where their beginning was marked.
+    /// The objects that preceded the last completed reasoning section, if it had a start marker.
     before: Vec<Value>,
-    /// How many objects there were when thoughts began that have not ended.
+    /// The length of `values` when the currently open reasoning section started.
     thoughts_from: Option<usize>,
-    /// Where the last object ended.
+    /// The end offset of the last object.
     last_end: usize,
-    /// The number of last objects that only white space and commas separate.
+    /// The number of trailing objects separated only by whitespace and commas.
     listed: usize,
     cut: Option<String>,
     broken: Option<String>,
-    /// How far the last object that was meant could be read before it broke.
+    /// The offset of the syntax error in the last malformed object.
     broken_until: usize,
     work: u64,
 }
 
-/// Finds the objects of a text.
+/// Finds the candidate objects in `text`.
 pub fn objects(text: &str) -> Objects {
     search(text).0
 }
 
-/// Also returns how many of the last objects are items of a list, and not drafts and their revision.
+/// Like [`objects`], but also returns how many trailing objects are items of a list rather than drafts and their
+/// revision.
 pub(super) fn search(text: &str) -> (Objects, usize) {
     let mut search = Search::default();
     let bytes = text.as_bytes();
@@ -95,7 +94,7 @@ pub(super) fn search(text: &str) -> (Objects, usize) {
 }
 
 impl Search {
-    /// Takes the object that begins here, and answers where to go on.
+    /// Parses the object at `start` and returns the offset at which to continue.
     fn object(&mut self, text: &str, start: usize) -> usize {
         let is_meant = is_meant(&text[start + 1..]);
         let mut values = Deserializer::from_str(&text[start..]).into_iter::<Value>();
@@ -129,22 +128,22 @@ impl Search {
         }
     }
 
-    /// Takes in that an object which was meant broke after this number of bytes.
+    /// Records that the object at `start` has a syntax error after `seen` bytes.
     fn breaks(&mut self, start: usize, seen: usize, error: &serde_json::Error) {
-        // Its inner objects break at the same place and say less.
+        // Nested objects fail at the same offset, with a less useful error.
         if start < self.broken_until {
             return;
         }
         self.broken = Some(format!("the answer is not valid JSON: {error}"));
         self.broken_until = start + seen;
-        // Thoughts may break off as they like: what stood before them is no draft of theirs.
+        // Malformed JSON inside reasoning does not discard the objects before the reasoning.
         self.values.truncate(self.thoughts_from.unwrap_or(0));
         if self.thoughts_from.is_none() {
             self.before.clear();
         }
     }
 
-    /// Takes the marker that begins here, if one does, and answers where to go on.
+    /// Consumes the marker at `start`, if any, and returns the offset at which to continue.
     fn marker(&mut self, text: &str, start: usize) -> usize {
         let Some((marker, length)) = marker_at(&text[start..]) else {
             return start + 1;
@@ -182,7 +181,7 @@ impl Search {
             self.values.extend(kept);
         }
         if self.cut.is_some() {
-            // What was being written when the text ended would have been the answer.
+            // The truncated object would have been the answer.
             self.values.clear();
             self.before.clear();
         }
@@ -199,33 +198,33 @@ impl Search {
     }
 }
 
-/// Whether what follows a brace is an object, if a wrong one: a brace in prose has no key behind it.
+/// Whether the text after a brace looks like a JSON object, valid or not. A brace in prose is not followed by a key.
 fn is_meant(rest: &str) -> bool {
     let rest = rest.trim_start();
     if rest.starts_with(['"', '}']) {
         return true;
     }
-    // Keys without quotes, or with those of Python.
+    // Unquoted or Python-style keys.
     let is_mark = |c: char| matches!(c, '\'' | '`' | '“' | '”');
     let key = rest.trim_start_matches(is_mark);
     let behind = key.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
     behind.len() < key.len() && behind.trim_start_matches(is_mark).trim_start().starts_with(':')
 }
 
-/// How many bytes the parser had seen when it failed.
+/// Returns the number of bytes that the parser had consumed when it failed.
 fn reached(text: &str, error: &serde_json::Error) -> usize {
     let lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
     let before: usize = lines.map(str::len).sum();
     before + error.column()
 }
 
-/// Whether the parser stopped at dots: a form that is only talked about, such as `{"claims": [...]}`.
+/// Whether the parser stopped at an ellipsis, as in `{"claims": [...]}`, which only illustrates a format.
 fn is_left_out(text: &str, seen: usize) -> bool {
     let rest = text.get(seen.saturating_sub(1)..).unwrap_or_default();
     rest.starts_with("..") || rest.starts_with('…')
 }
 
-/// The marker that a text begins with, and its bytes.
+/// Returns the marker at the start of `text` and its length in bytes.
 fn marker_at(text: &str) -> Option<(Marker, usize)> {
     let window = (0..=MARKER_BYTES_MAX.min(text.len()))
         .rev()
@@ -234,7 +233,7 @@ fn marker_at(text: &str) -> Option<(Marker, usize)> {
     if let Some(rest) = window.strip_prefix("<|") {
         return special(rest).map(|(marker, length)| (marker, length + 2));
     }
-    // What is left of `<|channel|>final<|message|>` where special tokens are not written out.
+    // The remains of `<|channel|>final<|message|>` if the server strips special tokens.
     if let Some(rest) = window.strip_prefix("assistantfinal") {
         return (!rest.starts_with(char::is_alphanumeric)).then_some((Marker::End, "assistantfinal".len()));
     }
@@ -248,7 +247,7 @@ fn marker_at(text: &str) -> Option<(Marker, usize)> {
         Some(name) => (Marker::End, name),
         None => (Marker::Begin, name),
     };
-    // Brackets and parentheses are marks of prose as well.
+    // Brackets and parentheses also occur in prose.
     let is_meant = match (open, marker) {
         ("[", Marker::Begin) => !name.contains(|c: char| c.is_ascii_lowercase()),
         ("(", Marker::Begin) => false,
@@ -258,7 +257,8 @@ fn marker_at(text: &str) -> Option<(Marker, usize)> {
     is_name.then_some((marker, length))
 }
 
-/// A marker between `<|` and `|>`: a channel, or a name with its end in front or behind.
+/// Parses a marker between `<|` and `|>`: either a channel, or a reasoning name, which is an end marker if it starts
+/// with `/` or contains `end`.
 fn special(rest: &str) -> Option<(Marker, usize)> {
     let (name, behind) = rest.split_once("|>")?;
     let length = name.len() + 2;
@@ -282,7 +282,7 @@ fn special(rest: &str) -> Option<(Marker, usize)> {
     Some((if ends { Marker::End } else { Marker::Begin }, length))
 }
 
-/// Whether a name is one for thinking: a single word of letters and the few marks that names have.
+/// Whether `name` is a single identifier that contains a word for reasoning.
 fn is_thinking(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | ':');
     let lower = name.to_ascii_lowercase();

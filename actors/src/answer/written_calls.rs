@@ -1,7 +1,7 @@
-//! Recognizes a reply that writes out a tool call instead of making it, as local models do when their server does not parse calls.
+//! Detects a reply that contains a tool call as text, which local models produce if their server does not parse calls.
 //!
-//! Such a call is never run: the text may only be quoting it. Nor does the retry require a call, because llama.cpp then only forbids
-//! the end of the reply, and a small model writes on until its output limit.
+//! Such a call is never run, because the text may only be quoting it. The retry does not force a tool call either:
+//! llama.cpp implements that by forbidding the end of the reply, so a small model keeps writing until its output limit.
 
 use anthill_bundle::Contract;
 use anthill_contracts::fault::AgentFailure;
@@ -43,11 +43,11 @@ const ANNOUNCEMENTS: [&str; 11] = [
     "action input:",
 ];
 
-/// The words with which an answer explains a call, or reports one.
+/// Words that indicate that a reply only explains or reports a call.
 const DISCUSSION: &str = "example examples explain would looks format syntax usage shape send sends takes expects returns \
                           used called made ran sent was returned";
 
-/// The keys that name a call's tool, and those that may accompany one.
+/// The JSON keys that may hold a call's tool name.
 const NAME_KEYS: [&str; 7] = [
     "name",
     "tool",
@@ -66,20 +66,20 @@ const ARGUMENT_KEYS: [&str; 6] = [
     "action_input",
 ];
 
-/// Only this much of the end of a reply is searched for a call.
+/// Only this many bytes at the end of a reply are searched for a call.
 const SEARCHED_BYTES_MAX: usize = 64 * 1024;
 
-/// A longer call in the syntax of Python is not recognized.
+/// Maximum length of a recognized call in Python syntax.
 const LITERAL_BYTES_MAX: usize = 4096;
 
 const PROBLEM: &str = "Your tool call was written as text, so nothing ran. ";
 
-/// Returns the violation of a reply that is a call of one of these tools.
+/// Returns a violation if the reply is a call of one of `tools`, written as text.
 pub(crate) fn violation(text: &str, tools: &[ToolSpec], contract: Option<&Contract>) -> Option<Violation> {
     let value = || super::parse_answer(text, contract.filter(|_| !tools.is_empty())?).ok();
-    // Whatever prose surrounds it, a call must not become the JSON output.
+    // A call must not become the JSON output, regardless of the surrounding prose.
     let tool = find(text, tools).or_else(|| called_by(&value()?, tools))?;
-    // A role may be meant to answer in the shape of a call.
+    // A role's contract may legitimately have the shape of a call.
     let is_answer = contract.zip(value()).is_some_and(|(contract, value)| {
         let mut keys = value.as_object().into_iter().flat_map(Map::keys);
         let is_the_call = called_by(&value, tools).is_some()
@@ -92,7 +92,7 @@ pub(crate) fn violation(text: &str, tools: &[ToolSpec], contract: Option<&Contra
     })
 }
 
-/// Returns the failure of a task whose model keeps writing out its calls, if that is what this violation reports.
+/// Converts a violation about a call written as text into a task failure. Returns `None` for any other violation.
 pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
     let tool = violation.detail.strip_prefix(PROBLEM)?.split('`').nth(1)?;
     Some(AgentFailure {
@@ -105,10 +105,10 @@ pub(crate) fn failure(violation: &Violation) -> Option<AgentFailure> {
     })
 }
 
-/// Returns the tool that a reply tries to call. A call counts if a template's marker introduces it, if it is the whole reply, if it
-/// ends a reply that announces it, or if it has lines of its own and is not discussed.
+/// Returns the tool that a reply tries to call. A call counts if a template marker introduces it, if it is the whole
+/// reply, if it ends a reply that announces it, or if it is on separate lines and is not merely being discussed.
 pub fn find<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
-    // Reasoning does not start with a call, so a closing tag after one is a stray.
+    // Reasoning never starts with a call, so a closing tag after a leading call is spurious.
     let starts_with_call = call_at(text.trim_start(), tools, &|| true).0.is_some();
     let text = if starts_with_call {
         text
@@ -161,7 +161,7 @@ pub fn find<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
     None
 }
 
-/// Returns the tool that the JSON object or the line of code at the start of a text calls, and how many bytes to skip.
+/// Returns the tool called by the JSON object or line of code at the start of `text`, and the number of bytes to skip.
 fn call_at<'a>(
     text: &str,
     tools: &'a [ToolSpec],
@@ -177,7 +177,7 @@ fn call_at<'a>(
         }
     }
     if text.starts_with("{'") && starts_line() {
-        // A Python literal, whose JSON has the same length.
+        // A Python literal. Converting it to JSON preserves its length.
         let literal = &text[..text.floor_char_boundary(LITERAL_BYTES_MAX)];
         let json = literal
             .replace('\'', "\"")
@@ -205,7 +205,7 @@ fn call_at<'a>(
     (None, text.ceil_char_boundary(1))
 }
 
-/// Returns the tool and the length of a paragraph that starts like a call, although it is not valid JSON.
+/// Returns the tool and the length of a paragraph that starts like a call but is not valid JSON.
 fn malformed_call<'a>(text: &str, tools: &'a [ToolSpec]) -> Option<(&'a str, usize)> {
     let mut strings = text[..text.floor_char_boundary(200)]
         .split('"')
@@ -244,7 +244,7 @@ fn called_by<'a>(value: &Value, tools: &'a [ToolSpec]) -> Option<&'a str> {
         if let Some(arguments) = value[&tool.name].as_object().filter(|_| fields.len() == 1) {
             return arguments.keys().all(is_argument);
         }
-        // The arguments are under one of the usual keys, or beside the name.
+        // The arguments are either under a well-known key or next to the name.
         let mut others = fields.iter().filter(|(_, value)| **value != tool.name);
         NAME_KEYS.iter().any(|key| value[key] == tool.name)
             && others.any(|(key, _)| ARGUMENT_KEYS.contains(&key.as_str()) || is_argument(key))
@@ -253,8 +253,8 @@ fn called_by<'a>(value: &Value, tools: &'a [ToolSpec]) -> Option<&'a str> {
     tools.iter().find(is_call).map(|tool| tool.name.as_str())
 }
 
-/// Returns the tool whose bare arguments a JSON object has. An answer may have the same fields, so it takes an announcement too,
-/// except for the distinctive arguments of `delegate`.
+/// Returns the tool whose arguments match a bare JSON object. An answer may have the same fields, so the call must also
+/// be announced, except for `delegate`, whose arguments are distinctive.
 fn announced_with<'a>(object: &str, before: &str, tools: &'a [ToolSpec]) -> Option<&'a str> {
     let value: Value = serde_json::from_str(Some(object).filter(|text| text.ends_with('}'))?).ok()?;
     let has_several = value.as_object()?.len() > 1;
@@ -270,7 +270,7 @@ fn announced_with<'a>(object: &str, before: &str, tools: &'a [ToolSpec]) -> Opti
         .map(|tool| tool.name.as_str())
 }
 
-/// Whether an object has a tool's required arguments, and no unknown ones.
+/// Whether an object has all of a tool's required arguments and no unknown ones.
 fn takes(tool: &ToolSpec, value: &Value) -> bool {
     let mut required = tool.schema["required"]
         .as_array()
@@ -284,7 +284,7 @@ fn takes(tool: &ToolSpec, value: &Value) -> bool {
     })
 }
 
-/// Whether a text has nothing but punctuation and the markup of code blocks.
+/// Whether `text` contains only punctuation and code block markup.
 fn is_blank(text: &str) -> bool {
     let mut words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
     words.all(|word| ["", "json", "python", "xml", "tool_call"].contains(&word))
@@ -299,11 +299,12 @@ fn is_in_code(before: &str) -> bool {
     !before.matches('`').count().is_multiple_of(2)
 }
 
-/// Whether a call on lines of its own is only being shown. In doubt, JSON is not: a needless retry is better than a call as the result.
+/// Whether a call on separate lines is only an illustration. Ambiguous JSON counts as a real call, because a needless
+/// retry is better than accepting a call as the result.
 fn is_discussed(before: &str, call: &str, after: &str) -> bool {
     let introduction = last_prose_line(before);
     if !call.starts_with('{') {
-        // Any program may have a function with the name of a tool.
+        // Code in an answer may call an unrelated function that has a tool's name.
         return is_in_code(before) && !(announces(introduction) && is_blank(after))
             || !introduction.is_empty() && !announces(introduction);
     }

@@ -1,14 +1,15 @@
-//! The blackboard's state, as a pure machine: artifacts are chains, and each has one writer.
+//! The blackboard's pure state machine. Each artifact is a chain of versions with a single writer.
 //!
-//! A version that is posted is a proposal: it becomes part of its chain when the journal has it, and no agent reads it
-//! before. Posting names the version that the writer built on; where another one came in between, the answer is a
-//! conflict and nothing changes. Posting twice under one key answers the same version, so that a repeated call after a
-//! crash has no second effect.
+//! A posted version is only a proposal. It joins its chain, and becomes readable, once it is journaled. A post names
+//! its parent version, and fails with a conflict and no other effect if another version was added in between. Posting
+//! twice under one key returns the same version, so a retry after a crash is harmless.
 //!
-//! What comes of a proposal to an artifact is recorded by the lead, in the name of its owner, who does not write then.
+//! The lead records an accepted proposal to an artifact on behalf of the artifact's owner, which is not writing at that
+//! time.
 //!
-//! A writer may die between posting and telling its lead. The next one, which knows what the journal has, then posts in
-//! its place. Refusing that failed tasks whose documents had changed between a crash and the next attempt.
+//! A writer may crash after posting but before reporting to its lead. Its successor starts from the journal, and its
+//! post replaces the pending one. Rejecting that post would fail tasks whose documents changed between the crash and
+//! the next attempt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,37 +18,31 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ArtifactId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 
-/// Failed to post.
+/// The reason why a version was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PostError {
-    /// Another version came in between.
+    /// The version does not directly follow the latest one.
     #[error("version {claimed} does not follow the latest version, {current}")]
     Conflict {
-        /// What the writer wanted to post.
+        /// The number of the posted version.
         claimed: u32,
-        /// What there is.
+        /// The number of the latest journaled version.
         current: u32,
     },
     /// The artifact has another owner.
     #[error("the artifact belongs to {owner}")]
-    NotOwner {
-        /// The owner.
-        owner: TaskId,
-    },
+    NotOwner { owner: TaskId },
     /// Too many artifacts or versions.
     #[error("the blackboard has reached its limit of {versions_max} versions")]
-    Full {
-        /// The bound.
-        versions_max: usize,
-    },
+    Full { versions_max: usize },
 }
 
 /// The versions of one artifact.
 #[derive(Debug, Clone, Default)]
 struct Chain {
-    /// What the journal has, in order.
+    /// The journaled versions, oldest first.
     recorded: Vec<Arc<ArtifactVersion>>,
-    /// What was posted since, and is not known to be in the journal.
+    /// The last posted version, if it is not yet known to be journaled.
     proposed: Option<Arc<ArtifactVersion>>,
 }
 
@@ -56,7 +51,7 @@ impl Chain {
         self.proposed.as_ref().or(self.recorded.last())
     }
 
-    /// Whether a version may stand behind those that the journal has.
+    /// Checks that `wanted` has the same owner as the last journaled version and directly follows it.
     fn takes(&self, wanted: &ArtifactVersion) -> Result<(), PostError> {
         let last = self.recorded.last();
         if let Some(owner) = last.map(|last| last.owner).filter(|owner| *owner != wanted.owner) {
@@ -81,10 +76,10 @@ pub struct Board {
 }
 
 impl Board {
-    /// Most versions over all artifacts of a job.
+    /// Maximum number of versions across all artifacts of a job.
     pub const VERSIONS_MAX: usize = 1_000_000;
 
-    /// A board with the versions that the journal holds; those of one artifact in their order.
+    /// Rebuilds the state from journaled versions. The versions of each artifact must be in order.
     pub fn restore(versions: impl IntoIterator<Item = Arc<ArtifactVersion>>) -> Result<Self, PostError> {
         let mut board = Self::default();
         for version in versions {
@@ -93,7 +88,7 @@ impl Board {
         Ok(board)
     }
 
-    /// Posts a version, or answers what the same key has posted before.
+    /// Posts a version. If the newest version has the same key, returns that one instead.
     pub fn post(&mut self, wanted: &Arc<ArtifactVersion>) -> Result<Arc<ArtifactVersion>, PostError> {
         let newest = self.chains.get(&wanted.artifact_id).and_then(Chain::newest);
         if let Some(first) = newest.filter(|newest| newest.key == wanted.key) {
@@ -110,7 +105,7 @@ impl Board {
         Ok(Arc::clone(wanted))
     }
 
-    /// Makes a version part of its chain: the journal has it. Answers whether that is news.
+    /// Appends a journaled version to its chain. Returns `false` if the chain already contains it.
     pub fn record(&mut self, version: &Arc<ArtifactVersion>) -> Result<bool, PostError> {
         let chain = self.chains.entry(version.artifact_id).or_default();
         let place = (version.version as usize).checked_sub(1);
@@ -124,14 +119,15 @@ impl Board {
         Ok(true)
     }
 
-    /// The versions of an artifact that the journal has, oldest first; each names the body before it.
+    /// Returns the journaled versions of an artifact, oldest first. Each references the content of its predecessor.
     pub fn history(&self, artifact_id: ArtifactId) -> &[Arc<ArtifactVersion>] {
         self.chains
             .get(&artifact_id)
             .map_or(&[], |chain| chain.recorded.as_slice())
     }
 
-    /// Whether every artifact is one chain: numbers without gaps, each naming the body before it.
+    /// Checks that every artifact's versions are numbered without gaps and that each references its predecessor's
+    /// content.
     pub fn check(&self) -> Result<(), String> {
         for (artifact_id, chain) in &self.chains {
             let mut parent: Option<Digest> = None;

@@ -1,4 +1,4 @@
-//! Reading and changing the text of an artifact, as the blackboard's tools do. An error is the message for the agent.
+//! Text operations for the blackboard's tools. Errors are messages for the agent.
 
 use std::sync::Arc;
 
@@ -6,27 +6,25 @@ use anthill_bundle::contract::Contract;
 use anthill_contracts::job::artifact::body_of;
 use serde_json::{Value, json};
 
-/// Maximum size of an artifact that tools change.
+/// Maximum size of an artifact that is edited through tools.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Size of a page. With its heading, it fits into what a model is shown of a result.
+/// Page size, chosen so that a page and its heading fit in the part of a tool result that a model is shown.
 const PAGE_BYTES: usize = 15_000;
 
 /// The newest version of an artifact.
 #[derive(Debug, Clone, Copy)]
 pub struct ArtifactText<'a> {
-    /// The artifact's name.
     pub name: &'a str,
-    /// The version's number; 0 if there is none.
+    /// The version number, or 0 if there is no version yet.
     pub version: u32,
-    /// Its text.
     pub text: &'a str,
-    /// Its schema, if it is JSON.
+    /// The schema, if the artifact is JSON.
     pub schema: Option<&'a Arc<Value>>,
 }
 
 impl ArtifactText<'_> {
-    /// Returns a line with the version, and the text from an offset on.
+    /// Returns a heading with the version, followed by one page of text starting at `offset`.
     pub fn page(&self, offset: usize) -> String {
         let Self {
             name, version, text, ..
@@ -45,19 +43,19 @@ impl ArtifactText<'_> {
         )
     }
 
-    /// Whether the result of an edit is still there, and nothing else is left for it to replace.
+    /// Whether an edit is already applied: its result is present and nothing is left for it to replace.
     pub fn has_edit(&self, old: &str, new: &str) -> bool {
         self.text.contains(new) && (old.is_empty() || !self.text.contains(old) || new.contains(old))
     }
 
-    /// Returns a sentence with its schema, if it has one.
+    /// Returns a sentence that states the schema, or an empty string if the artifact has none.
     pub fn contract(&self) -> String {
         self.schema
             .map(|schema| format!(" It is JSON with this schema: {:.4000}", schema.to_string()))
             .unwrap_or_default()
     }
 
-    /// Returns the text with one more line, or with one more entry in a list.
+    /// Returns the text with `entry` appended as a line or, for a JSON artifact, as a list item.
     pub fn appended(&self, entry: &Value, list: Option<&str>) -> Result<String, String> {
         let entry = &*entry.as_str().map_or_else(|| entry.to_string(), str::to_owned);
         if entry.trim().is_empty() {
@@ -92,7 +90,7 @@ impl ArtifactText<'_> {
                 .push(entry);
             self.checked(String::from_utf8_lossy(&body_of(&document)).into_owned())
         };
-        // A text such as `42` is JSON by accident.
+        // Text such as `42` may parse as JSON by accident, so also try it as a string.
         match serde_json::from_str(entry) {
             Ok(value) => with(document.clone(), value)
                 .or_else(|problem| with(document.take(), entry.into()).or(Err(problem))),
@@ -102,7 +100,7 @@ impl ArtifactText<'_> {
         }
     }
 
-    /// Returns the text with a passage replaced, if `version` is the newest.
+    /// Returns the text with the only occurrence of `old` replaced by `new`. Fails unless `version` is the newest.
     pub fn edited(&self, version: u32, old: &str, new: &str) -> Result<String, String> {
         let problem = match (self.text.find(old), self.text.rfind(old)) {
             _ if version != self.version => format!("version {version} is not the current one"),
@@ -139,7 +137,7 @@ fn parsed(text: &str) -> Result<Value, String> {
         .map_err(|error| format!("nothing was changed: the artifact must be JSON: {error}"))
 }
 
-/// Returns the document with which a new artifact starts.
+/// Returns the initial document of a new artifact, in which every list is empty.
 fn empty_lists(schema: &Value) -> Value {
     let Some(fields) = schema["properties"].as_object() else {
         return json!([]);

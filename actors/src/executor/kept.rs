@@ -1,8 +1,8 @@
-//! A cache of the results of pure tools that bundles bring: equal calls, also at the same time, run the tool once.
+//! A result cache for pure bundle tools, so that identical calls run the tool once even if they are concurrent.
 //!
-//! `moka` lets a later call wait for the one that is under way, and evicts what is asked for least. A failure is told
-//! to all calls that wait, and not kept: the next call may succeed. Results of the node's tools are not kept, because
-//! these tools read files.
+//! `moka` makes a later call wait for the one in flight, and evicts the least frequently used entries. A failure is
+//! returned to all waiting calls but is not cached, because the next call may succeed. The node's tools are not cached,
+//! because they read files.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use serde_json::Value;
 
 use crate::metrics;
 
-/// Most bytes of text that are kept.
+/// Cache capacity in bytes.
 const KEPT_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// What an entry takes beside its text, in bytes.
+/// Size of an entry, excluding its text.
 const ENTRY_BYTES: usize = 256;
 
-/// The results, shared by all calls of an executor.
+/// The result cache shared by all calls of an executor.
 #[derive(Clone)]
 pub(super) struct KeptResults {
     results: Cache<Digest, Arc<ToolOutput>>,
@@ -38,7 +38,7 @@ impl KeptResults {
         }
     }
 
-    /// The result that is kept under this key, or else that of a call.
+    /// Returns the result cached under `key`, or runs `call` and caches its result if it succeeds.
     pub(super) async fn or_run(&self, key: Digest, call: impl Future<Output = ToolOutput>) -> ToolOutput {
         let calling = async {
             let output = call.await;
@@ -61,8 +61,8 @@ impl KeptResults {
     }
 }
 
-/// Under which key the result of a call is kept; nothing where it depends on more than its arguments. These are then
-/// written in the one way that all equal calls share, because the tool is run for all of them.
+/// Returns the cache key of a call, or `None` unless it calls a pure bundle tool. Also normalizes the arguments in
+/// place, because one run serves all equivalent calls.
 pub(super) fn key(context: &ToolContext, call: &mut ToolCall) -> Option<Digest> {
     let tool = context.own.tools.get(&call.tool)?;
     let address = (tool.effect == EffectClass::Pure).then(|| tool.address(&call.tool, &context.own.files))?;
@@ -70,13 +70,13 @@ pub(super) fn key(context: &ToolContext, call: &mut ToolCall) -> Option<Digest> 
     Some(Digest::of_parts([
         address.as_bytes().as_slice(),
         canonical_json(&call.args).as_bytes(),
-        // A fast answer would tell a tenant that another one has made the same call.
+        // Without the tenant, a fast reply would reveal that another tenant has made the same call.
         context.setting.tenant.as_str().as_bytes(),
         &[u8::from(context.needs_whole)],
     ]))
 }
 
-/// Writes whole numbers without a fraction: `1.0` and `1e0` are 1.
+/// Normalizes whole numbers, so that `1.0` and `1e0` become `1`.
 fn unify_numbers(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(unify_numbers),

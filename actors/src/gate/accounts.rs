@@ -1,15 +1,18 @@
-//! What tenants may spend: a model is called when its worst case fits into the budgets, and never else.
+//! Tenant budgets. A model is called only if its worst-case cost fits within them.
 //!
-//! The journals are the truth. What they tell of the current hour, day and month is read once, before any job goes on, and for
-//! all tenants; from then on each call is counted here as it ends. So the sums survive any crash, and a budget that is set later
-//! binds at once. To ask the store before each call was rejected: it does not know what calls under way will cost.
+//! The journals are the source of truth. All tenants' spending for the current hour, day and month is read once, before
+//! any job runs, and each later call is counted here when it ends. The totals therefore survive a crash, and a newly
+//! set budget applies immediately. The store is not queried before each call, because it does not know what in-flight
+//! calls will cost.
 //!
-//! A process that dies takes the ends of its calls with it. That they went out was journaled before, and their worst cases count as
-//! spent. So do those of calls that are cut off while their provider has them.
+//! A crash loses the outcomes of calls in flight. Each was journaled before it was sent, so it is charged at its worst
+//! case. The same applies to a call that is aborted while at its provider.
 //!
-//! A call for which there is no room only because of what others may cost waits for their ends, since most of that comes back.
+//! A call that is blocked only by other calls' reservations waits for them to end, because most of a reservation is
+//! usually released.
 //!
-//! In a cluster, calls are counted in [chunks](shared) of the budgets instead, and statements are read from the journals.
+//! In a cluster, calls are counted against [chunks](shared) of the budgets instead, and spending statements are read
+//! from the journals.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -31,29 +34,28 @@ pub use shared::SharedStore;
 
 mod shared;
 
-/// What may be spent.
+/// The configured spending limits.
 #[derive(Debug, Clone, Default)]
 pub struct Budgets {
-    /// By all tenants together.
+    /// The limits for all tenants combined.
     pub all: PeriodLimits,
-    /// By each tenant; one that is not named is not limited.
+    /// The limits for each tenant. An unlisted tenant has none of its own.
     pub tenants: BTreeMap<TenantId, PeriodLimits>,
 }
 
-/// What a tenant has spent, and what it may spend.
+/// A tenant's spending and budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Statement {
-    /// What it has spent this hour.
+    /// Spending in the current hour.
     pub hour: Amount,
-    /// What it has spent today.
+    /// Spending in the current day.
     pub today: Amount,
-    /// What it has spent this month, today included.
+    /// Spending in the current month, including today.
     pub month: Amount,
-    /// The part of `today` that was booked at its upper bound.
+    /// The part of `today` that was charged at its worst case.
     pub unknown: Amount,
-    /// The part of `month` that was booked at its upper bound.
+    /// The part of `month` that was charged at its worst case.
     pub month_unknown: Amount,
-    /// What it may spend.
     pub budget: PeriodLimits,
 }
 
@@ -71,30 +73,30 @@ impl Statement {
     }
 }
 
-/// The accounts of a node's tenants.
+/// Tracks and limits the spending of a node's tenants.
 pub struct Accounts {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     budgets: Mutex<Budgets>,
     sums: OnceCell<Mutex<Sums>>,
-    /// Told whenever there may be more room than before.
+    /// Notified whenever more budget may have become available.
     freed: Notify,
-    /// Set in a cluster, where it replaces `sums`.
+    /// Set in a cluster, and then used instead of `sums`.
     chunks: OnceLock<Chunks>,
 }
 
-/// What was spent, and what is set aside.
+/// Spent and reserved amounts, in total and per tenant.
 #[derive(Default)]
 struct Sums {
     all: Account,
     tenants: BTreeMap<TenantId, Account>,
 }
 
-/// One of these sums.
+/// The spending of one tenant, or of all tenants combined.
 #[derive(Default)]
 struct Account {
     spending: Spending,
-    /// The part of it that was booked at its upper bound.
+    /// The part of `spending` that was charged at its worst case.
     unknown: Spending,
 }
 
@@ -111,11 +113,11 @@ impl Account {
     }
 }
 
-/// Why a call must not be made, and whose budget says so; `None` for that of all tenants.
+/// The shortage that blocks a call, and the tenant whose budget is short (`None` for the combined budget).
 type Refusal<'a> = (Shortage, Option<&'a TenantId>);
 
 impl Accounts {
-    /// Accounts with these budgets, over what the store tells of earlier calls.
+    /// Creates a tracker that loads earlier spending from `store`.
     pub fn new(budgets: Budgets, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         Self {
             store,
@@ -134,7 +136,7 @@ impl Accounts {
             .get_or_init(|| Chunks::new(store, budgets, Arc::clone(&self.clock)));
     }
 
-    /// Draws and returns this node's chunks of shared budgets. It never ends.
+    /// Acquires and returns this node's chunks of the shared budgets. Never completes.
     pub async fn keep_chunks(&self) {
         match self.chunks.get() {
             Some(chunks) => chunks.keep().await,
@@ -142,7 +144,7 @@ impl Accounts {
         }
     }
 
-    /// Reads what was spent before. From then on all is counted here, so no job may have gone on yet.
+    /// Loads earlier spending. Must be called before any job runs, because all later spending is counted in memory.
     pub async fn open(&self) -> Result<(), StoreError> {
         if self.chunks.get().is_none() {
             self.sums().await?;
@@ -150,7 +152,7 @@ impl Accounts {
         Ok(())
     }
 
-    /// Lets other budgets hold.
+    /// Replaces the budgets and wakes waiting calls.
     pub fn set_budgets(&self, budgets: Budgets) {
         if let Some(chunks) = self.chunks.get() {
             chunks.set_budgets(budgets.clone());
@@ -159,8 +161,10 @@ impl Accounts {
         self.freed.notify_waiters();
     }
 
-    /// Sets aside what a call of this model costs a tenant at most. Waits where the rest of a budget is set aside for other
-    /// calls, lowers the call's output limit to what is left, and refuses the call if its floor does not fit.
+    /// Reserves the worst-case cost of a model call.
+    ///
+    /// Waits if the remaining budget is reserved for other calls, lowers the call's output limit to fit what is left,
+    /// and rejects the call if even its floor does not fit.
     pub async fn draw<'a>(
         &'a self,
         tenant: &'a TenantId,
@@ -190,8 +194,8 @@ impl Accounts {
         })
     }
 
-    /// Whether a job has paused over a budget, and would only do so again: the limit is still the same, and the period is not
-    /// over, or one of its calls never fits. Each try would cost the job agents.
+    /// Whether a job that was paused by a budget would pause again: the limit is unchanged, and either the period is
+    /// not over or the call can never fit. Each futile resume would count against the job's agent limit.
     pub fn stop_again(&self, job: &JobRow) -> bool {
         let Some(Obstacle::Budget(met)) = job.obstacle.as_deref() else {
             return false;
@@ -202,12 +206,12 @@ impl Accounts {
         is_same && met.until.is_none_or(|until| self.clock.now() < until)
     }
 
-    /// Gives back what was set aside for a call, and books what it has cost.
+    /// Releases a call's reservation and charges its actual cost.
     fn settle(&self, tenant: &TenantId, reserved: Amount, costs: Costs) {
         if let Some(chunks) = self.chunks.get() {
             return chunks.settle(tenant, reserved, costs.known.plus(costs.unknown));
         }
-        // Without sums no call was made.
+        // No call is made before the totals are loaded.
         let Some(sums) = self.sums.get() else { return };
         let now = self.clock.now();
         let mut sums = lock(sums);
@@ -219,17 +223,17 @@ impl Accounts {
         self.freed.notify_waiters();
     }
 
-    /// The tenants that have a budget or have spent something this month.
+    /// Returns the statements of all tenants that have a budget or have spent something this month.
     pub async fn statements(&self) -> Result<BTreeMap<TenantId, Statement>, StoreError> {
         Ok(self.all_statements().await?.1)
     }
 
-    /// Returns the spending and the budget of all tenants together.
+    /// Returns the statement for all tenants combined.
     pub async fn common_statement(&self) -> Result<Statement, StoreError> {
         Ok(self.all_statements().await?.0)
     }
 
-    /// Returns the common statement and those of the tenants. In a cluster they include calls in flight at their upper bounds.
+    /// Returns the combined statement and each tenant's. In a cluster they include in-flight calls at their worst case.
     pub async fn all_statements(&self) -> Result<(Statement, BTreeMap<TenantId, Statement>), StoreError> {
         let sums = match self.chunks.get() {
             Some(chunks) => &self.read(&*chunks.store.journals).await?,
@@ -258,7 +262,8 @@ impl Accounts {
         all.any(|budget| *budget != PeriodLimits::default())
     }
 
-    /// Reserves a call, or returns its refusal and its lowered cost.
+    /// Reserves a call's cost, waiting for other reservations if necessary. On failure, returns the reason and the
+    /// lowered cost.
     async fn wait_for_room<'a>(
         &self,
         sums: &Mutex<Sums>,
@@ -266,7 +271,7 @@ impl Accounts {
         worst: WorstCase,
     ) -> Result<Amount, (Refusal<'a>, Amount)> {
         loop {
-            // Before there is a look for room: what is given back after it is heard of.
+            // Register before checking, so that a release after the check is not missed.
             let freed = self.freed.notified();
             let most = self.fit(sums, tenant, worst);
             match self.reserve(sums, tenant, most) {
@@ -277,7 +282,8 @@ impl Accounts {
         }
     }
 
-    /// The sums. Until they are read no call is made, so each is counted once: by the journals or here.
+    /// Returns the totals, loading them on first use. No call is made before that, so each is counted exactly once,
+    /// either from the journals or here.
     async fn sums(&self) -> Result<&Mutex<Sums>, StoreError> {
         self.sums.get_or_try_init(|| self.read(&*self.store)).await
     }
@@ -294,14 +300,14 @@ impl Accounts {
         Ok(Mutex::new(sums))
     }
 
-    /// What all tenants may spend together, and what this one may.
+    /// Returns the combined limits and the tenant's own.
     fn budgets_of(&self, tenant: &TenantId) -> [PeriodLimits; 2] {
         let budgets = lock(&self.budgets);
         let own = budgets.tenants.get(tenant).copied();
         [budgets.all, own.unwrap_or_default()]
     }
 
-    /// Lowers a call to what the budgets have left once all open reservations are given back.
+    /// Lowers a call's cost to fit the remaining budgets, disregarding open reservations.
     fn fit(&self, sums: &Mutex<Sums>, tenant: &TenantId, worst: WorstCase) -> Amount {
         let [common, own] = self.budgets_of(tenant);
         let now = self.clock.now();
@@ -332,7 +338,7 @@ impl Accounts {
     }
 }
 
-/// What is set aside for a call. Dropped without an answer, it is given back.
+/// Budget reserved for one call. Dropping it unsettled releases the full amount.
 pub struct Draw<'a> {
     accounts: &'a Accounts,
     tenant: &'a TenantId,
@@ -341,12 +347,12 @@ pub struct Draw<'a> {
 }
 
 impl Draw<'_> {
-    /// Returns the reserved amount.
     pub const fn reserved(&self) -> Amount {
         self.reserved
     }
 
-    /// Books the call's cost, of which `at_bound` was not counted, and gives back the rest.
+    /// Charges `cost` and releases the rest of the reservation. `at_bound` is the part of `cost` that is a worst-case
+    /// estimate.
     pub fn settle(mut self, cost: Amount, at_bound: Amount) {
         self.costs = Costs {
             known: cost.of_models().minus(at_bound),
@@ -361,7 +367,8 @@ impl Drop for Draw<'_> {
     }
 }
 
-/// What a call may cost. A model without a price is refused where dollars are limited: it would count as free.
+/// Returns a call's worst-case cost. Rejects a model without a price if a budget limits dollars, because it would count
+/// as free.
 fn priced(model: &ModelName, worst: WorstCase, budgets: &[PeriodLimits]) -> Result<Amount, Box<Obstacle>> {
     let limits_dollars = |budget: &PeriodLimits| {
         Period::ALL
@@ -377,7 +384,7 @@ fn priced(model: &ModelName, worst: WorstCase, budgets: &[PeriodLimits]) -> Resu
     ))))
 }
 
-/// What an agent is told whose call has no room in a budget.
+/// Builds the blocker for a call that does not fit a budget.
 fn refused((shortage, whose): Refusal<'_>, most: Amount) -> Obstacle {
     let Shortage {
         cause,
@@ -398,13 +405,13 @@ fn refused((shortage, whose): Refusal<'_>, most: Amount) -> Obstacle {
     })
 }
 
-/// Pauses the job until a daemon goes on with it.
+/// Builds a blocker that pauses the job until a daemon resumes it.
 fn held(words: String) -> Obstacle {
     Obstacle::Other(words)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change is made of steps that cannot panic.
+    // Poisoning is harmless, because no update can panic halfway.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -1,9 +1,11 @@
-//! What the jobs of a tenant may take on the disk, so that its neighbours find room whatever it does.
+//! Per-tenant disk quotas, which prevent one tenant from filling the disk for the others.
 //!
-//! One sum decides three things. From three quarters of its quota on, the oldest ended jobs of a tenant go before their time;
-//! at the quota no further job of it begins; and a quarter above it, its jobs pause rather than fill the disk. The store knows
-//! what each job takes and is asked for it once a second at most, and less often for a tenant with many jobs and much room. To count here what jobs write was rejected: what they have
-//! written before would have to be read anyway, after each start and each removal.
+//! A tenant's usage is compared with three thresholds. Above 75% of its quota, its oldest finished jobs are removed
+//! early. At 100%, its new jobs are rejected. At 125%, its running jobs pause.
+//!
+//! Usage is read from the store at most once per second, and less often for a tenant with many jobs and plenty of
+//! headroom. Writes are not counted here, because existing usage would still have to be read after every start and
+//! every removal.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,51 +22,52 @@ use tokio::sync::Notify;
 
 use crate::metrics;
 
-/// The shortest time for which a sum counts.
+/// Minimum time for which a usage reading is cached.
 const KNOWN_FOR: Duration = Duration::from_secs(1);
 
 /// The assumed maximum rate at which a tenant's jobs grow.
 const BYTES_PER_MS_MAX: u64 = 16 * 1024;
 
-/// The time for which a sum counts, for each job that was read for it. Every node checks the quotas of all busy tenants, so
-/// that must read far fewer jobs a second than a person's report may.
+/// Cache time of a usage reading, per job that it covers. Every node checks the quotas of all busy tenants, so checks
+/// must scan far fewer jobs per second than user reports may.
 const REPORT_MS_PER_JOB: u64 = 1;
 const CHECK_MS_PER_JOB: u64 = 50;
 
-/// The size of a tenant's jobs.
+/// A reading of the total size of a tenant's jobs.
 #[derive(Debug, Clone, Copy)]
 struct Usage {
-    /// The monotonic time at which it was read.
+    /// The monotonic time of the reading.
     at: Duration,
     bytes: u64,
     jobs: u64,
 }
 
 impl Usage {
-    /// Returns the time for which it counts: this long for each job that was read, unless the quota could be reached sooner.
+    /// Returns how long the reading may be cached: `ms_per_job` for each job, or less if the quota could be reached
+    /// sooner, but at least [`KNOWN_FOR`].
     fn lifetime(self, quota: Option<u64>, ms_per_job: u64) -> Duration {
         let room = quota.unwrap_or(u64::MAX).saturating_sub(self.bytes);
         Duration::from_millis((self.jobs * ms_per_job).min(room / BYTES_PER_MS_MAX)).max(KNOWN_FOR)
     }
 }
 
-/// How many bytes the jobs of tenants may take.
+/// The tenants' disk quotas, in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct DiskQuotas {
-    /// Those of each tenant that is not named; `None` where only the disk limits them.
+    /// The quota of unlisted tenants, or `None` for no quota.
     pub usual: Option<u64>,
-    /// Those of these tenants.
+    /// Per-tenant overrides.
     pub tenants: BTreeMap<TenantId, u64>,
 }
 
-/// How much of its quota a tenant takes.
+/// A tenant's disk usage relative to its quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fill {
-    /// There is room for another job.
+    /// Below the quota.
     Free,
-    /// There is none.
+    /// At or above the quota, so new jobs are rejected.
     Full,
-    /// Jobs that run have taken far more since then.
+    /// At least 25% above the quota, so running jobs pause.
     Over,
 }
 
@@ -80,19 +83,18 @@ impl Fill {
     }
 }
 
-/// What tenants take on the disk of a node.
+/// Tracks the tenants' disk usage and enforces their quotas.
 pub struct Disk {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     quotas: Mutex<DiskQuotas>,
-    /// The last sum of each tenant.
+    /// The latest reading for each tenant.
     known: Mutex<BTreeMap<TenantId, Usage>>,
-    /// Told whenever a tenant is refused something.
+    /// Notified whenever a quota rejects something.
     refused: Notify,
 }
 
 impl Disk {
-    /// The disk of this store, with these quotas.
     pub fn new(quotas: DiskQuotas, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         Self {
             store,
@@ -103,7 +105,7 @@ impl Disk {
         }
     }
 
-    /// Lets other quotas hold.
+    /// Replaces the quotas.
     pub fn set_quotas(&self, quotas: DiskQuotas) {
         *lock(&self.quotas) = quotas;
     }
@@ -114,27 +116,28 @@ impl Disk {
         quotas.usual.is_some() || !quotas.tenants.is_empty()
     }
 
-    /// Asks for all sums anew: jobs were removed.
+    /// Reloads the usage of all known tenants. Call this after removing jobs.
     pub async fn look_again(&self) {
         for tenant in self.tenants() {
             self.look(&tenant).await;
         }
     }
 
-    /// Whether a held job would only pause again, for want of room. Each try would cost it agents, and write to the disk.
+    /// Whether a held job would pause again because its tenant is far over quota. Each futile resume would count
+    /// against the job's agent limit and write to the disk.
     pub(super) fn stop_again(&self, job: &JobRow) -> bool {
         job.reason == Some(ReasonCode::Held) && self.is_over(&job.tenant)
     }
 
-    /// Waits until a tenant is refused something, or has been since this was last asked. One whose jobs cannot go on for want of room
-    /// is refused all the time.
+    /// Waits until a quota rejects something. Returns immediately if that has happened since the last call, or if any
+    /// tenant is so far over quota that its jobs are paused.
     pub async fn refuses(&self) {
         if !self.tenants().iter().any(|tenant| self.is_over(tenant)) {
             self.refused.notified().await;
         }
     }
 
-    /// How many bytes of a tenant's ended jobs have to go, so that there is room for new ones.
+    /// Returns how many bytes of the tenant's finished jobs must be removed to make space for new ones.
     pub async fn surplus(&self, tenant: &TenantId) -> Result<u64, StoreError> {
         let Some(quota) = self.quota(tenant) else {
             return Ok(0);
@@ -143,17 +146,17 @@ impl Disk {
         Ok(surplus(bytes, quota))
     }
 
-    /// Returns the surplus of a tenant whose jobs take this many bytes.
+    /// Like [`Self::surplus`], for a given usage.
     pub fn surplus_at(&self, tenant: &TenantId, bytes: u64) -> u64 {
         self.quota(tenant).map_or(0, |quota| surplus(bytes, quota))
     }
 
-    /// How many bytes the jobs of a tenant take, and how many they may.
+    /// Returns the tenant's usage and quota, in bytes.
     pub async fn usage(&self, tenant: &TenantId) -> (u64, Option<u64>) {
         (self.taken(tenant, REPORT_MS_PER_JOB).await, self.quota(tenant))
     }
 
-    /// Refuses another job of a tenant that has filled its quota.
+    /// Rejects a new job if the tenant has reached its quota.
     pub(super) async fn admit(&self, tenant: &TenantId) -> Result<(), UserError> {
         let Some(quota) = self.filled(tenant, Fill::Full).await else {
             return Ok(());
@@ -162,7 +165,7 @@ impl Disk {
         Err(UserError::new(&codes::TENANT_FULL, message))
     }
 
-    /// Refuses to go on with a job of a tenant that takes far more than its quota.
+    /// Blocks a running job if its tenant is far over quota.
     pub(super) async fn go_on(&self, tenant: &TenantId) -> Result<(), Box<Obstacle>> {
         let Some(quota) = self.filled(tenant, Fill::Over).await else {
             return Ok(());
@@ -174,7 +177,7 @@ impl Disk {
         Err(Box::new(Obstacle::Other(words)))
     }
 
-    /// The quota of a tenant that has filled it at least so far.
+    /// Returns the tenant's quota, and records a rejection, if its usage has reached `least`.
     async fn filled(&self, tenant: &TenantId, least: Fill) -> Option<u64> {
         let quota = self.quota(tenant)?;
         if Fill::of(self.taken(tenant, CHECK_MS_PER_JOB).await, quota) < least {
@@ -185,12 +188,12 @@ impl Disk {
         Some(quota)
     }
 
-    /// The tenants whose sums are known.
+    /// Returns the tenants that have a cached reading.
     fn tenants(&self) -> Vec<TenantId> {
         lock(&self.known).keys().cloned().collect()
     }
 
-    /// Whether a tenant took far more than its quota when that was last looked at.
+    /// Whether the tenant was far over quota at the latest reading.
     fn is_over(&self, tenant: &TenantId) -> bool {
         let taken = lock(&self.known).get(tenant).map(|usage| usage.bytes);
         let known = taken.zip(self.quota(tenant));
@@ -211,13 +214,14 @@ impl Disk {
 
     async fn look(&self, tenant: &TenantId) -> u64 {
         let at = self.clock.mono();
-        // A sum that cannot be read refuses nothing: the store itself says when nothing can be written.
+        // Treat an unreadable size as zero, so that it rejects nothing. The store itself reports when it cannot write.
         let (bytes, jobs) = self.store.total_size(tenant.clone()).await.unwrap_or_default();
         lock(&self.known).insert(tenant.clone(), Usage { at, bytes, jobs });
         bytes
     }
 
-    /// The sum that counts for a tenant; nothing where the caller has to ask for it. Others go by the old one meanwhile.
+    /// Returns the tenant's cached usage, or `None` if the caller must refresh it. Other callers use the stale value
+    /// meanwhile.
     fn known(&self, tenant: &TenantId, ms_per_job: u64) -> Option<u64> {
         let now = self.clock.mono();
         let quota = self.quota(tenant);
@@ -231,13 +235,13 @@ impl Disk {
     }
 }
 
-/// What a tenant takes above three quarters of its quota.
+/// Returns the usage above three quarters of the quota.
 const fn surplus(taken: u64, quota: u64) -> u64 {
     taken.saturating_sub(quota - quota / 4)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change is made of steps that cannot panic.
+    // Poisoning is harmless, because no update can panic halfway.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

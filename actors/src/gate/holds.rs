@@ -1,9 +1,8 @@
-//! What operators hold back, as agents ask for it before they begin and before each call.
+//! Operator holds, which are checked before an agent starts and before each call.
 //!
-//! All of it lies in memory, so that asking costs next to nothing. What is under way waits for one channel beside its own
-//! work, and looks at what stands only when something is cut off; what waits for its turn looks whenever something is held
-//! back. The way rejected was a token of cancellation for each scope: an agent would hold one for its job, its tenant, its
-//! bundle, its role and each call.
+//! All holds are in memory, so a check is cheap. Work in flight watches a single channel and rechecks only after a
+//! kill. Work that is waiting for a slot rechecks whenever a hold is set. Per-scope cancellation tokens are not used,
+//! because an agent would need one for its job, tenant, bundle, role and each call.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
@@ -19,44 +18,43 @@ use tokio::sync::watch;
 use super::{Callee, Origin};
 use crate::metrics;
 
-/// Holds by the tenant whose work alone each means, so that agents pass by those of other tenants.
+/// Holds by the tenant that they are restricted to, if any, so that a check skips other tenants' holds.
 type Standing = BTreeMap<Option<TenantId>, Vec<Held>>;
 
-/// What is held back on a node.
+/// The active holds on a node.
 #[derive(Default)]
 pub struct Holds {
     standing: RwLock<Standing>,
-    /// The last hold that has cut off what was under way.
+    /// The most recent hold that killed work in flight.
     cut: watch::Sender<Option<Arc<Hold>>>,
-    /// Told whenever work is held back.
+    /// Signaled whenever a hold is set.
     news: watch::Sender<()>,
     /// When the data was last restored from a backup.
     restored_at: watch::Sender<Option<Timestamp>>,
 }
 
-/// A hold that stands.
 struct Held {
     hold: Arc<Hold>,
-    /// Whether agents that have begun before may not go on either.
+    /// Whether the hold also stops agents that are already running.
     cuts_off: bool,
 }
 
 impl Holds {
-    /// Refuses what would begin now and is held back: an agent, or this call of one.
+    /// Fails if a hold blocks starting an agent or, if `callee` is given, this call.
     pub fn check(&self, origin: &Origin, callee: Option<Callee<'_>>) -> Result<(), Box<Obstacle>> {
         let found = self.find(&origin.tenant, |held| covers(&held.hold, origin, callee));
         found.map_or(Ok(()), |hold| Err(Box::new(refusal(&hold))))
     }
 
-    /// Has something done until it ends or is cut off. A call begins with this; without one, an agent goes on that has
-    /// begun before, which only a hold that cuts off keeps from it.
+    /// Runs `doing` until it completes or is killed. With a `callee` this starts a new call, which any hold blocks.
+    /// Without one it continues a running agent, which only a kill blocks.
     pub async fn unless_cut_off<T>(
         &self,
         origin: &Origin,
         callee: Option<Callee<'_>>,
         doing: impl Future<Output = T> + Send,
     ) -> Result<T, Box<Obstacle>> {
-        // Before the look at what stands: whatever comes behind that look is heard here.
+        // Subscribe before checking, so that a kill after the check is not missed.
         let mut cuts = self.cut.subscribe();
         match callee {
             Some(_) => self.check(origin, callee)?,
@@ -72,9 +70,9 @@ impl Holds {
             }
             let last = cuts.borrow_and_update().clone();
             let cut = match last.filter(|hold| covers(hold, origin, callee)) {
-                // It counts also where it was lifted again before this was woken.
+                // The kill applies even if the hold was released before this task woke up.
                 Some(hold) => Err(Box::new(refusal(&hold))),
-                // The channel keeps one of several that come at once.
+                // The channel retains only the last of several concurrent kills.
                 None => self.check_cut(origin, callee),
             };
             if cut.is_err() {
@@ -84,21 +82,21 @@ impl Holds {
         }
     }
 
-    /// Waits for what lets an agent or a call begin, and refuses it at once where that is held back.
+    /// Awaits `waiting`, such as a slot for an agent or call, and fails as soon as a hold blocks that work.
     pub async fn unless_held<T>(
         &self,
         origin: &Origin,
         callee: Option<Callee<'_>>,
         waiting: impl Future<Output = T> + Send,
     ) -> Result<T, Box<Obstacle>> {
-        // Before the look at what stands: whatever comes behind that look is heard here.
+        // Subscribe before checking, so that a hold set after the check is not missed.
         let mut news = self.news.subscribe();
         tokio::pin!(waiting);
         loop {
             self.check(origin, callee)?;
             tokio::select! {
                 biased;
-                // An operator may have come at the same time.
+                // A hold may have been set at the same time.
                 turn = &mut waiting => return self.check(origin, callee).map(|()| turn),
                 // The sender lives in `self`.
                 _ = news.changed() => {}
@@ -106,13 +104,13 @@ impl Holds {
         }
     }
 
-    /// Whether a job has paused over held work, and would only do so again: all of it is held back, or the hold that it
-    /// has met still stands.
+    /// Whether a held job would pause again, because a hold covers the whole job or the hold that stopped it is still
+    /// active.
     pub fn stop_again(&self, job: &JobRow) -> bool {
         job.reason == Some(ReasonCode::Held) && self.before(job).is_some()
     }
 
-    /// The hold in the way of a job: one that means all of it, or the one that it has met, as long as that stands.
+    /// Returns the active hold that blocks a job: one that covers the whole job, or the one that stopped it.
     pub fn before(&self, job: &JobRow) -> Option<Arc<Hold>> {
         let origin = Origin {
             tenant: job.tenant.clone(),
@@ -122,7 +120,8 @@ impl Holds {
             priority: 0,
             awaited: None,
         };
-        // A role or a call is meant by its scope alone, and only the job knows that it has come to it.
+        // A hold on a role or call is matched by its scope alone, because only the job knows that it has reached that
+        // role or call.
         let met = match job.obstacle.as_deref() {
             Some(Obstacle::Hold(met)) => Some(&met.scope),
             _ => None,
@@ -131,7 +130,7 @@ impl Holds {
         self.find(&job.tenant, stops)
     }
 
-    /// Holds work back from now on.
+    /// Activates a hold, replacing any with the same tenant and scope.
     pub fn set(&self, hold: Hold) {
         let mut standing = self.write();
         let of_tenant = standing.entry(hold.tenant.clone()).or_default();
@@ -145,8 +144,8 @@ impl Holds {
         self.news.send_replace(());
     }
 
-    /// Cuts off what is under way of the work that a hold means. It stands already, and from now on keeps agents that have
-    /// begun before from going on.
+    /// Kills the in-flight work that `hold` covers. The hold must already be active, and from now on also stops running
+    /// agents.
     pub fn cut_off(&self, hold: &Hold) {
         for held in self.write().get_mut(&hold.tenant).into_iter().flatten() {
             held.cuts_off |= held.hold.scope == hold.scope;
@@ -154,7 +153,7 @@ impl Holds {
         self.cut.send_replace(Some(Arc::new(hold.clone())));
     }
 
-    /// Lets go on what a hold means.
+    /// Releases a hold.
     pub fn remove(&self, hold: &Hold) {
         let mut standing = self.write();
         standing.retain(|tenant, of_tenant| {
@@ -181,26 +180,26 @@ impl Holds {
         *self.restored_at.borrow()
     }
 
-    /// Sets that time.
+    /// Sets the time of the last restore from a backup.
     pub fn set_restored_at(&self, at: Option<Timestamp>) {
         self.restored_at.send_replace(at);
     }
 
-    /// Every hold that stands.
+    /// Returns all active holds.
     pub fn list(&self) -> Vec<Hold> {
         let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
         let held = standing.values().flatten();
         held.map(|held| Hold::clone(&held.hold)).collect()
     }
 
-    /// Refuses to go on with what is cut off.
+    /// Fails if a kill covers this work.
     fn check_cut(&self, origin: &Origin, callee: Option<Callee<'_>>) -> Result<(), Box<Obstacle>> {
         let is_cut = |held: &Held| held.cuts_off && covers(&held.hold, origin, callee);
         let found = self.find(&origin.tenant, is_cut);
         found.map_or(Ok(()), |hold| Err(Box::new(refusal(&hold))))
     }
 
-    /// The first of the holds that may concern a tenant for which this is so.
+    /// Returns the first global or tenant-specific hold that satisfies the predicate.
     fn find(&self, tenant: &TenantId, is_meant: impl Fn(&Held) -> bool) -> Option<Arc<Hold>> {
         let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
         if standing.is_empty() {
@@ -217,7 +216,7 @@ impl Holds {
     }
 }
 
-/// Whether a hold means this part of the work, or this call within it.
+/// Whether a hold applies to `origin` or to its call of `callee`.
 fn covers(hold: &Hold, origin: &Origin, callee: Option<Callee<'_>>) -> bool {
     let is_of_tenant = hold.tenant.as_ref().is_none_or(|tenant| *tenant == origin.tenant);
     is_of_tenant
@@ -231,13 +230,12 @@ fn covers(hold: &Hold, origin: &Origin, callee: Option<Callee<'_>>) -> bool {
                 matches!(callee, Some(Callee::Tool(tool) | Callee::Write(tool)) if tool == name)
             }
             Scope::Effects => matches!(callee, Some(Callee::Write(_))),
-            // Policy enforces the one, and the triggers themselves the other.
+            // Draft mode is enforced by the policy, and trigger holds by the triggers.
             Scope::Draft | Scope::Triggers => false,
             Scope::Provider(name) => callee == Some(Callee::Provider(name)),
         }
 }
 
-/// What an agent is told that has met a hold.
 fn refusal(hold: &Hold) -> Obstacle {
     Obstacle::Hold(hold.clone())
 }

@@ -1,6 +1,7 @@
-//! Whether the node may rely on its lease. Work waits at the gate while it may not.
+//! Tracks whether the node's cluster lease is known to be valid. Work waits at the gate while it is not.
 //!
-//! Every check reads the monotonic clock, so a process that was frozen notices before any of its timers has run.
+//! Every check reads the monotonic clock, so a process that was suspended notices the expiry before any of its timers
+//! fire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::Clock;
 use tokio::sync::watch;
 
-/// The trust of a node in its lease. Clones share it. The default is that of a single daemon, which never ends.
+/// The validity of a node's lease. Clones share the same state. The default, for a single daemon, never expires.
 #[derive(Clone, Default)]
 pub struct Trust(Option<Limit>);
 
@@ -19,26 +20,26 @@ struct Limit {
 }
 
 impl Trust {
-    /// Returns the trust of a node that has not renewed yet.
+    /// Creates the state of a node that has not renewed its lease yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let until = watch::Sender::default();
         Self(Some(Limit { until, clock }))
     }
 
-    /// Sets the monotonic time at which the trust ends.
+    /// Sets the monotonic time until which the lease is valid.
     pub fn set(&self, until: Duration) {
         if let Some(limit) = &self.0 {
             limit.until.send_replace(until);
         }
     }
 
-    /// Whether the lease is trusted now.
+    /// Whether the lease is currently valid.
     pub fn holds(&self) -> bool {
         let limit = self.0.as_ref();
         limit.is_none_or(|limit| limit.clock.mono() < *limit.until.borrow())
     }
 
-    /// Waits until the lease is trusted.
+    /// Waits until the lease is valid.
     pub async fn wait(&self) {
         let Some(limit) = &self.0 else { return };
         while !self.holds() {
@@ -48,12 +49,13 @@ impl Trust {
                 .subscribe()
                 .wait_for(|until| limit.clock.mono() < *until)
                 .await;
-            // Trust returns after the changes of the meantime were applied. The caller must see a `kill` among them first.
+            // The lease becomes valid only after missed control changes were applied. Yield so that the caller first
+            // sees any `kill` among them.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Waits for a turn, and then until the lease is trusted.
+    /// Awaits `waiting`, then waits until the lease is valid.
     pub(super) async fn after<T>(&self, waiting: impl Future<Output = T>) -> T {
         let turn = waiting.await;
         self.wait().await;

@@ -1,8 +1,8 @@
-//! With how much less than usual work goes on, as leads ask for it before a task begins, and how the calls of each tenant end.
+//! The tenants' degradation levels, which leads query before starting a task, and their call failure counts.
 //!
-//! Operators set levels, and so does the rule of the daemon; the highest one that means a tenant counts for it. The gate keeps
-//! no agent back for them: halving its places was rejected, because agents would wait longer, and a rule that goes by how
-//! long they wait would never let go.
+//! Operators and the daemon's automatic rule both set levels, and the highest that applies to a tenant wins. The gate
+//! does not throttle agents by level. Halving the slots would lengthen waits, so a rule based on wait times would never
+//! lower the level again.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,15 +15,15 @@ use anthill_scheduling::degrade::Calls;
 
 use crate::metrics;
 
-/// The levels of a node.
+/// The degradation levels on a node.
 #[derive(Default)]
 pub struct Levels {
     standing: RwLock<Standing>,
-    /// By tenant, those that have ended since they were last taken.
+    /// The calls that have ended since the last [`Self::take_calls`], by tenant.
     calls: Mutex<BTreeMap<TenantId, Calls>>,
 }
 
-/// Everything that goes on with less.
+/// The degradations in effect, by source.
 #[derive(Default)]
 struct Standing {
     by_hand: Vec<Degradation>,
@@ -37,7 +37,7 @@ impl Standing {
 }
 
 impl Levels {
-    /// With how much less than usual tasks of a tenant begin now.
+    /// Returns the level at which the tenant's tasks currently start.
     pub fn of(&self, tenant: &TenantId) -> Level {
         let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
         let meant = standing.all().filter(|degradation| means(degradation, tenant));
@@ -47,28 +47,28 @@ impl Levels {
             .unwrap_or_default()
     }
 
-    /// Lets work go on as operators have told earlier daemons.
+    /// Restores the levels that operators set before this daemon started.
     pub fn open(&self, by_hand: Vec<Degradation>) {
         self.change(|standing| standing.by_hand = by_hand);
     }
 
-    /// Lets work go on as an operator says, in place of what stands for the same work.
+    /// Sets an operator's level, replacing the previous manual one for the same scope.
     pub fn set(&self, degradation: Degradation) {
         self.change(|standing| replace(&mut standing.by_hand, degradation));
     }
 
-    /// Lets work go on as the rule says, in place of what it has said of the same work.
+    /// Sets the automatic rule's level, replacing its previous one for the same scope.
     pub fn set_by_rule(&self, degradation: Degradation) {
         self.change(|standing| replace(&mut standing.by_rule, degradation));
     }
 
-    /// Everything that goes on with less.
+    /// Returns all degradations in effect.
     pub fn list(&self) -> Vec<Degradation> {
         let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
         standing.all().cloned().collect()
     }
 
-    /// The calls of models and tools that have ended since this was last asked, by tenant.
+    /// Returns and resets the per-tenant counts of finished model and tool calls.
     pub fn take_calls(&self) -> BTreeMap<TenantId, Calls> {
         mem::take(&mut *self.calls.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -92,7 +92,7 @@ impl Levels {
     }
 }
 
-/// Puts a level in place of the one for the same work; the usual one is not kept.
+/// Replaces the entry with the same tenant and scope. The default level is not stored.
 fn replace(standing: &mut Vec<Degradation>, degradation: Degradation) {
     standing.retain(|known| (&known.tenant, &known.scope) != (&degradation.tenant, &degradation.scope));
     if degradation.level > Level::Usual {
@@ -100,7 +100,7 @@ fn replace(standing: &mut Vec<Degradation>, degradation: Degradation) {
     }
 }
 
-/// Whether the work of a tenant is meant.
+/// Whether a degradation applies to `tenant`.
 fn means(degradation: &Degradation, tenant: &TenantId) -> bool {
     let is_of_tenant = degradation.tenant.as_ref().is_none_or(|own| own == tenant);
     is_of_tenant
@@ -111,7 +111,7 @@ fn means(degradation: &Degradation, tenant: &TenantId) -> bool {
         }
 }
 
-/// Whose work is meant, in metrics.
+/// Returns the metric label for a degradation's scope.
 fn kind_of(degradation: &Degradation) -> &'static str {
     match (&degradation.scope, &degradation.tenant) {
         (Scope::All, None) => "all",

@@ -1,4 +1,5 @@
-//! Which models the jobs of each tenant may ask. A job is held to that when it is submitted; here it is held to the list as it is now.
+//! Per-tenant model allowlists. A job is checked when it is submitted, and here again against the current list before
+//! each call.
 
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
@@ -8,7 +9,7 @@ use anthill_contracts::job::obstacle::Obstacle;
 
 use crate::metrics;
 
-/// The lists of the tenants that have one.
+/// The model allowlists of the tenants that have one.
 #[derive(Default)]
 pub struct AllowedModels(RwLock<BTreeMap<TenantId, Vec<String>>>);
 
@@ -22,7 +23,7 @@ pub fn allows(list: &[String], model: &ModelName) -> bool {
 }
 
 impl AllowedModels {
-    /// Goes by these lists from now on.
+    /// Replaces the allowlists.
     pub fn set(&self, lists: BTreeMap<TenantId, Vec<String>>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = lists;
     }
@@ -33,7 +34,7 @@ impl AllowedModels {
         lists.get(tenant).is_none_or(|list| allows(list, model))
     }
 
-    /// Stops a job that is about to ask a model which its tenant may not use.
+    /// Returns a blocker if the tenant may not use `model`.
     pub(super) fn check(&self, tenant: &TenantId, model: &ModelName) -> Result<(), Box<Obstacle>> {
         if self.allow(tenant, model) {
             return Ok(());

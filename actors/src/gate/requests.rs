@@ -1,8 +1,9 @@
-//! What a request to a model waits for while its provider has it: to be the next one to its model, and a place at the provider.
+//! Admission of a model request's tries. Each try waits to reach the head of its model's queue, and then for a provider
+//! slot.
 //!
-//! The provider asks for both before each try, and gives the place back after it. Rejected: a place for the whole of a request,
-//! taken before the provider is asked. A request that waits for the rate of its model, or for the end of an outage, would keep
-//! it from those to other models.
+//! The provider acquires both before each try and releases the slot afterwards. One slot is not held for the whole
+//! request, because a request waiting for its model's rate limit or for an outage to end would then block requests to
+//! other models.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -22,28 +23,27 @@ use super::accounts::Draw;
 use super::under_way::{Noted, Phase};
 use super::{Callee, GateParts, Origin};
 
-/// The priority of a request that has gone out before: it comes ahead of those of its tenant that have not.
+/// The priority of a retry, which goes ahead of its tenant's first tries.
 const REPEATED: u8 = 0;
 
-/// What one request waits for.
+/// The admission state of one model request.
 pub(super) struct Waits {
     parts: Arc<GateParts>,
     origin: Arc<Origin>,
     model: ModelName,
-    /// The most that a try may cost, once its tenant has reserved that.
+    /// The maximum cost of a try, set once the tenant's budget has reserved it.
     reserved: OnceLock<Amount>,
-    /// Whether the provider may have been paid by now. One that costs nothing never says so.
+    /// Whether the provider may have billed the request by now. A free provider never sets this.
     may_cost: AtomicBool,
-    /// That of its next try.
+    /// The priority of the next try.
     priority: AtomicU8,
     refusal: SetOnce<Box<Obstacle>>,
     noted: Arc<Noted>,
-    /// Set if it is aborted while its provider has it.
+    /// Set if the request was aborted while its provider could bill it.
     is_cut_off: AtomicBool,
 }
 
 impl Waits {
-    /// Those of a request that has not gone out yet.
     pub(super) fn new(parts: &Arc<GateParts>, origin: &Arc<Origin>, model: &ModelName) -> Self {
         Self {
             parts: Arc::clone(parts),
@@ -58,18 +58,18 @@ impl Waits {
         }
     }
 
-    /// The request is paid for, and its provider is about to be asked.
+    /// Records the budget reservation, just before the request is handed to its provider.
     pub(super) fn are_for_provider(&self, reserved: Amount) {
         self.reserved.get_or_init(|| reserved);
         self.noted.is_now(Phase::Provider);
     }
 
-    /// Waits until the request is held back. What it waits for does not come then.
+    /// Completes when a hold blocks the request. The slot that it is waiting for is then never granted.
     pub(super) async fn refused(&self) -> Box<Obstacle> {
         self.refusal.wait().await.clone()
     }
 
-    /// Notes that the request is aborted, and returns whether its provider may bill it.
+    /// Marks the request as aborted, and returns whether its provider may bill it.
     fn break_off(&self) -> bool {
         let is_cut_off = self.noted.is_out() && self.may_cost.load(Ordering::Relaxed);
         self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
@@ -89,7 +89,7 @@ impl Waits {
         {
             Ok(turn) => Box::new(turn),
             Err(refusal) => {
-                // An error means that there is a refusal already.
+                // An error means that a blocker is already set.
                 let _ = self.refusal.set(refusal);
                 pending().await
             }
@@ -98,7 +98,7 @@ impl Waits {
 }
 
 impl RequestTurns for Waits {
-    /// It is booked at its upper bound.
+    /// The reply is charged at the reserved worst case.
     fn lost(&self) -> Option<Box<ModelReply>> {
         let cost = *self
             .reserved
@@ -136,7 +136,7 @@ impl RequestTurns for Waits {
     }
 
     fn on_record(&self) -> BoxFuture<'_, ()> {
-        // The record may have taken as long as an outage.
+        // Journaling may have waited out an outage, so recheck the lease.
         let recording = async {
             self.parts.trust.wait().await;
             self.may_cost.store(true, Ordering::Relaxed);
@@ -148,20 +148,19 @@ impl RequestTurns for Waits {
         self.reserved.get().map(|reserved| reserved.tokens_out)
     }
 
-    /// A job that pauses over an outage needs a person to go on with it.
+    /// Waits out outages, because a job that an outage pauses must be resumed manually.
     fn are_patient(&self) -> bool {
         true
     }
 }
 
-/// A request that is paid for. Dropped before its end, it is broken off.
+/// A model call with reserved budget. Dropping it before it is settled aborts it.
 pub(super) struct Call<'a> {
     draw: Option<Draw<'a>>,
     waits: &'a Waits,
 }
 
 impl<'a> Call<'a> {
-    /// With what its tenant has set aside for it.
     pub(super) const fn new(draw: Draw<'a>, waits: &'a Waits) -> Self {
         Self {
             draw: Some(draw),
@@ -169,7 +168,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Books what it has cost.
+    /// Charges the reply's cost, or releases the whole reservation if there is no reply.
     pub(super) fn settle(mut self, reply: Option<&ModelReply>) {
         if let Some((draw, reply)) = self.draw.take().zip(reply) {
             draw.settle(reply.cost, reply.billing.at_bound);
@@ -186,7 +185,7 @@ impl Drop for Call<'_> {
     }
 }
 
-/// The time for which a provider has a request. One that has to wait gives its place back.
+/// Marks a request as sent for as long as it holds a provider slot. A request that must wait releases its slot.
 struct Out(Arc<Noted>);
 
 impl Out {

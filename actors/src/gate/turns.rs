@@ -1,15 +1,16 @@
-//! Turns: agents, and calls of tools and providers that are limited, wait here until the [queue](anthill_scheduling::turns) lets
-//! them begin.
+//! Concurrency slots. Agents, and calls of limited tools and providers, wait here until the [fair
+//! queue](anthill_scheduling::turns) admits them.
 //!
-//! Agents have one queue, and each limited callee has one of its own. So a call never waits for the place of an agent, which
-//! agents hold while they call, and no circle of them can wait for itself. The choice rejected was an actor that is asked for
-//! turns: nearly every agent may begin at once, and taking a lock costs it less than a message.
+//! Agents share one queue, and each limited callee has its own. A call therefore never waits for an agent slot, which
+//! its caller holds, and no deadlock is possible. The scheduler uses locks instead of an actor, because nearly every
+//! agent can start immediately and a lock is cheaper than a message.
 //!
-//! A request to a model waits twice: in the line of its model, whose first one alone goes on, and for a place at the provider.
-//! So it holds no place while the model's rate or an outage keeps it waiting, and the line is where tenants take turns.
+//! A model request waits twice: in its model's queue, where only the head proceeds, and then for a provider slot. It
+//! holds no provider slot while a rate limit or an outage delays it, and the model's queue provides the fairness
+//! between tenants.
 //!
-//! The executor has two queues for the calls that it runs. A call comes to them last, and waits for nothing else once it has
-//! its place.
+//! The executor has two queues for the calls that it runs. A call enters them last, and waits for nothing else once it
+//! has that slot.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -25,30 +26,32 @@ use tokio::sync::oneshot;
 use super::{Callee, Origin};
 use crate::metrics;
 
-/// For how many places of agents, and of tools of bundles, there is a spare one: both may be held for hours.
+/// The number of agent or bundle tool slots per spare slot. Both kinds may be held for hours, so spares exist for
+/// tenants that hold none.
 const PLACES_PER_SPARE: usize = 16;
 
-/// How many agents and calls there may be at once.
+/// Limits on concurrent agents and calls.
 #[derive(Debug, Clone)]
 pub struct TurnLimits {
-    /// Most agents.
+    /// Maximum number of running agents.
     pub agents_max: usize,
-    /// Most agents of a bundle or a role, and most calls of a tool or a provider.
+    /// Maximum number of agents per bundle or role, and of calls per tool or provider.
     pub at_once: BTreeMap<Scope, usize>,
-    /// Most calls of the node's tools that the executor runs at once.
+    /// Maximum number of concurrent executor calls of the node's tools.
     pub tools_max: usize,
-    /// The same for tools of bundles, which may run for long and must not hold up those that read files.
+    /// Maximum number of concurrent calls of bundle tools. They are limited separately because they may run for a long
+    /// time and must not delay file reads.
     pub own_tools_max: usize,
-    /// What tenants get; one that is not named here has the weight 1 and no limit of its own.
+    /// The tenants' shares. An unlisted tenant has weight 1 and no limit of its own.
     pub tenants: BTreeMap<TenantId, TenantTurns>,
 }
 
-/// What a tenant gets of the turns.
+/// A tenant's share of the slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TenantTurns {
-    /// Its share where more want to begin than may.
+    /// The tenant's relative weight when slots are contended.
     pub weight: u32,
-    /// Most of its agents at once.
+    /// Maximum number of the tenant's running agents.
     pub agents_max: Option<usize>,
 }
 
@@ -65,7 +68,7 @@ impl Default for TurnLimits {
 }
 
 impl TurnLimits {
-    /// Those of the agents.
+    /// Returns the limits for the agent queue.
     fn of_agents(self) -> QueueLimits {
         let tenants = self.tenants.into_iter().map(|(name, turns)| {
             let share = Share {
@@ -82,7 +85,7 @@ impl TurnLimits {
         }
     }
 
-    /// Those of the calls of one callee.
+    /// Returns the limits for a call queue with this many slots.
     fn of_calls(&self, places: usize) -> QueueLimits {
         let tenants = self.tenants.iter().map(|(name, turns)| {
             let share = Share {
@@ -100,49 +103,46 @@ impl TurnLimits {
     }
 }
 
-/// The lines of requests, each with one place: for the request that is the next to go out.
+/// The per-model request queues. Each has one slot, held by the request that is sent next.
 struct Lines {
     limits: QueueLimits,
     by_model: BTreeMap<ModelName, Arc<Places>>,
 }
 
-/// What waits for its turn on behalf of a job.
+/// A job's wait in one slot queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TurnWait {
-    /// What it waits for.
     pub of: Awaited,
-    /// How it stands.
     pub standing: Standing,
 }
 
-/// What something waits for until its turn comes.
+/// The kind of slot that a queue grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Awaited {
-    /// The place of an agent.
+    /// An agent slot.
     Agent,
-    /// A place at this tool or provider.
+    /// A slot for this tool or provider.
     Callee(Scope),
-    /// To be the next request to this model.
+    /// The head of this model's request queue.
     Model(ModelName),
-    /// The executor, which runs calls of tools.
+    /// An executor slot for a tool call.
     Executor,
 }
 
-/// Whose turn it is on a node.
+/// Schedules a node's agent and call slots fairly among tenants.
 pub struct Turns {
     agents: Arc<Places>,
-    /// By callee, where its calls are limited.
+    /// The pools of the callees that have a limit.
     calls: RwLock<BTreeMap<Scope, Arc<Places>>>,
     lines: Mutex<Lines>,
-    /// For calls of the node's tools that the executor runs.
+    /// The executor's pool for the node's tools.
     pub(crate) tools: Arc<Places>,
-    /// The same for tools of bundles.
+    /// The executor's pool for bundle tools.
     pub(crate) own_tools: Arc<Places>,
     clock: Arc<dyn Clock>,
 }
 
 impl Turns {
-    /// Turns within these limits.
     pub fn new(limits: TurnLimits, clock: Arc<dyn Clock>) -> Self {
         let places = |of| Arc::new(Places::new(of, Arc::clone(&clock)));
         let turns = Self {
@@ -160,7 +160,7 @@ impl Turns {
         turns
     }
 
-    /// Goes by other limits from now on, also for what waits already.
+    /// Replaces the limits, which also apply to current waiters.
     pub fn set_limits(&self, limits: TurnLimits) {
         let mut calls = self.calls.write().unwrap_or_else(PoisonError::into_inner);
         calls.retain(|callee, places| {
@@ -190,7 +190,8 @@ impl Turns {
         self.agents.set_limits(limits.of_agents());
     }
 
-    /// Waits until an agent may begin: until its turn has come, or others [wait for it](Origin::awaited).
+    /// Waits for an agent slot. Exceeds the limit instead if other agents are [waiting for budget](Origin::awaited)
+    /// that this one has reserved.
     pub async fn agent(&self, origin: &Origin) -> Turn {
         let bundle = origin.bundle.clone().map(Scope::Bundle);
         let role = origin.role.clone().map(Scope::Role);
@@ -207,7 +208,7 @@ impl Turns {
         }
     }
 
-    /// Waits until a call may begin. Where its callee is not limited, that is at once.
+    /// Waits for a call slot. Returns immediately if `callee` has no limit.
     pub async fn call(&self, origin: &Origin, callee: Callee<'_>) -> Turn {
         match self.places_of(callee) {
             Some(places) => places.turn(claim(origin, Vec::new()), origin.job_id).await,
@@ -215,7 +216,7 @@ impl Turns {
         }
     }
 
-    /// Waits until a request with this priority is the next one to go out to its model.
+    /// Waits until a request with this priority is at the head of its model's queue.
     pub(super) async fn next(&self, origin: &Origin, priority: u8, model: &ModelName) -> Turn {
         let claim = Claim {
             priority,
@@ -224,16 +225,16 @@ impl Turns {
         self.line(model).turn(claim, origin.job_id).await
     }
 
-    /// Waits until the provider of a model has a place for a request.
+    /// Waits for a slot at the model's provider.
     pub(super) async fn place(&self, origin: &Origin, model: &ModelName) -> (Turn, Option<Charge>) {
         let place = self.call(origin, Callee::Provider(model.provider())).await;
-        // Only for models whose requests stand in line there is one.
+        // A model has a queue only if its requests wait in one.
         let line = self.lines().by_model.get(model).cloned();
         (place, line.map(|line| Charge::new(line, &origin.tenant)))
     }
 
-    /// Takes a turn for an agent and gives it back, by which all begin that may. Answers whether agents wait all the same
-    /// although none is at work.
+    /// Whether agents are queued although none is running, which indicates a bug. First acquires and releases a slot,
+    /// so that every eligible waiter starts.
     pub fn stand_still(&self) -> bool {
         let claim = Claim {
             tenant: TenantId::default(),
@@ -244,12 +245,12 @@ impl Turns {
         self.agents.with(|queue, _| queue.stands_still())
     }
 
-    /// How many agents of a tenant are at work, and how many wait.
+    /// Returns the numbers of the tenant's running and waiting agents.
     pub fn counts(&self, tenant: &TenantId) -> TurnCounts {
         self.agents.with(|queue, _| queue.counts(tenant))
     }
 
-    /// What waits for its turn on behalf of a tenant's job.
+    /// Returns the job's position in each queue in which it is waiting.
     pub fn waits_of(&self, tenant: &TenantId, job_id: JobId) -> Vec<TurnWait> {
         let is_own = |waiter: &Waiter| waiter.job_id == job_id;
         let waits = self.queues().into_iter().filter_map(|(of, places)| {
@@ -259,17 +260,18 @@ impl Turns {
         waits.collect()
     }
 
-    /// For how long tenants wait for nothing but places for agents, without those that wait because of another one.
+    /// Returns each tenant's longest current wait caused only by a lack of agent slots. Omits tenants that are waiting
+    /// because of another tenant.
     pub fn longest_waits(&self) -> BTreeMap<TenantId, Duration> {
         self.agents.with(|queue, now| queue.longest_waits(now))
     }
 
-    /// The clock by which waits are measured.
+    /// Returns the clock that measures waits.
     pub(crate) const fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// Tells as metrics for how long the agent and the call have waited that have waited longest for their turn.
+    /// Records the longest current waits for an agent slot and for a call slot in the metrics.
     pub fn tell_longest_waits(&self) {
         let queues = self.queues();
         for of in ["agent", "call"] {
@@ -279,7 +281,7 @@ impl Turns {
         }
     }
 
-    /// Every queue, with what is awaited there.
+    /// Returns all queues with their kinds.
     fn queues(&self) -> Vec<(Awaited, Arc<Places>)> {
         let mut queues = vec![
             (Awaited::Agent, Arc::clone(&self.agents)),
@@ -301,17 +303,17 @@ impl Turns {
         queues
     }
 
-    /// The weight of a tenant.
+    /// Returns the tenant's scheduling weight.
     pub fn weight(&self, tenant: &TenantId) -> u32 {
         self.agents.with(|queue, _| queue.weight(tenant))
     }
 
-    /// The tenants that have agents at work or waiting.
+    /// Returns the tenants that have running or waiting agents.
     pub fn tenants(&self) -> Vec<TenantId> {
         self.agents.with(|queue, _| queue.tenants().cloned().collect())
     }
 
-    /// The places for calls of a callee, where they are limited.
+    /// Returns the callee's pool, if it has a limit.
     fn places_of(&self, callee: Callee<'_>) -> Option<Arc<Places>> {
         let callee = match callee {
             Callee::Provider(name) => Scope::Provider(name.to_owned()),
@@ -321,13 +323,13 @@ impl Turns {
         calls.get(&callee).cloned()
     }
 
-    /// The line of a model.
+    /// Returns the model's queue, creating it if needed.
     fn line(&self, model: &ModelName) -> Arc<Places> {
         let mut lines = self.lines();
         if let Some(line) = lines.by_model.get(model) {
             return Arc::clone(line);
         }
-        // Jobs bring the names of models, so those to which no request goes are forgotten.
+        // Model names come from jobs, so drop unused queues to limit memory.
         lines.by_model.retain(|_, line| Arc::strong_count(line) > 1);
         let line = Arc::new(Places::new("call", Arc::clone(&self.clock)));
         line.set_limits(lines.limits.clone());
@@ -348,7 +350,7 @@ fn claim(origin: &Origin, scopes: Vec<Scope>) -> Claim {
     }
 }
 
-/// A turn. The next one begins when this value is dropped.
+/// An acquired slot. Dropping it releases the slot to the next waiter.
 #[must_use = "it is over when it is dropped"]
 pub struct Turn(Option<(Arc<Places>, Claim)>);
 
@@ -361,8 +363,8 @@ impl Drop for Turn {
     }
 }
 
-/// The place of a request at its provider, as the line of its model counts it for the tenant: by the time for which it is held,
-/// since of two tenants with as many requests one may have much longer ones.
+/// Charges the time for which a request holds a provider slot to its tenant in the model's queue. Counting requests
+/// would be unfair, because one tenant's may take much longer than another's.
 pub(super) struct Charge {
     line: Arc<Places>,
     tenant: TenantId,
@@ -385,24 +387,23 @@ impl Drop for Charge {
     }
 }
 
-/// What waits.
+/// A queued request for a slot.
 pub(crate) struct Waiter {
-    /// For which job.
     job_id: JobId,
-    /// How it is told that its turn has come.
+    /// Delivers the permit once the slot is granted.
     told: oneshot::Sender<Turn>,
 }
 
-/// Places of one kind, and what waits for them.
+/// A pool of slots of one kind, with its wait queue.
 pub(crate) struct Places {
-    /// What they are for, in metrics.
+    /// The pool's label in metrics.
     of: &'static str,
     queue: Mutex<Queue<Waiter>>,
     clock: Arc<dyn Clock>,
 }
 
 impl Places {
-    /// Places without a limit.
+    /// Creates an unlimited pool.
     fn new(of: &'static str, clock: Arc<dyn Clock>) -> Self {
         Self {
             of,
@@ -411,21 +412,21 @@ impl Places {
         }
     }
 
-    /// Asks the queue, or changes it. No turn may be dropped meanwhile: that asks it as well.
+    /// Runs a closure on the locked queue. It must not drop a permit, because that takes the same lock.
     fn with<T>(&self, ask: impl FnOnce(&mut Queue<Waiter>, Duration) -> T) -> T {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        // Read behind the lock, so that the queue sees no time that goes back.
+        // Read the clock under the lock, so that the queue never sees time go backwards.
         let now = self.clock.mono();
         ask(&mut queue, now)
     }
 
-    /// A turn for what must not wait, whether or not a place is free.
+    /// Takes a slot immediately, even if that exceeds the limit.
     fn turn_at_once(self: &Arc<Self>, claim: Claim) -> Turn {
         self.with(|queue, now| queue.take(&claim, now));
         Turn(Some((Arc::clone(self), claim)))
     }
 
-    /// Waits until the executor may run a call for a tenant. Of one tenant the first to come is the first to run.
+    /// Waits for an executor slot. A tenant's calls are served in FIFO order.
     pub(crate) async fn turn_of(self: &Arc<Self>, tenant: TenantId, job_id: JobId) -> Turn {
         let claim = Claim {
             tenant,
@@ -458,7 +459,8 @@ impl Places {
         self.tell(begun);
     }
 
-    /// Hands out turns that the queue has granted. A waiter that has gone meanwhile gives its own back by dropping it.
+    /// Sends permits to the waiters that the queue has admitted. If a waiter is gone, its permit is dropped, which
+    /// releases the slot.
     fn tell(self: &Arc<Self>, begun: Vec<(Claim, Waiter)>) {
         for (claim, waiter) in begun {
             let _ = waiter.told.send(Turn(Some((Arc::clone(self), claim))));
@@ -466,7 +468,7 @@ impl Places {
     }
 }
 
-/// Something that waits. It leaves the queue when this value is dropped.
+/// Removes a waiter from its queue when dropped.
 struct Waiting<'a> {
     places: &'a Places,
     tenant: TenantId,

@@ -1,8 +1,8 @@
-//! What is under way for each job: its agents, what they wait for, and their requests to models. A journal tells of a request only
-//! when it has ended, and those who ask why a job does not move want to know before.
+//! Tracks each job's running agents, their waits and their model requests. The journal shows a request's outcome only
+//! after it ends, which is too late to explain why a job makes no progress.
 //!
-//! A job that has written nothing for long is stuck, unless it only waits. To look for it in all queues was rejected: a request that
-//! waits for the rate of its model stands in none of them.
+//! A job that has written nothing for a long time is stuck, unless it is only waiting. Searching the slot queues cannot
+//! determine that, because a request that waits for its model's rate limit is in none of them.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,46 +11,43 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anthill_contracts::id::{JobId, ModelName};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 
-/// A request to a model.
+/// A model request in flight.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// The model.
     pub model: ModelName,
-    /// When it was made. It may have gone out several times since.
+    /// The time at which the request was made. It may have been sent several times since.
     pub since: Timestamp,
-    /// How far it has come.
     pub phase: Phase,
 }
 
-/// How far a request has come.
+/// The progress of a model request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// It waits for what other requests leave of a budget.
+    /// Waiting for other requests to release reserved budget.
     Budget,
-    /// It waits until it may go out: for its turn, for the rate of its model, or for the end of an outage.
+    /// Waiting to be sent: for a slot, for the model's rate limit, or for an outage to end.
     Provider,
-    /// The provider has it.
+    /// Sent to the provider.
     Out,
 }
 
-/// Something that is under way. An agent does one thing at a time.
+/// A tracked activity. An agent has at most one wait or request at a time.
 pub(super) enum Activity {
-    /// An agent, from before its turn to its end.
+    /// An agent, from before it acquires its slot until it ends.
     Agent,
-    /// An agent waits until it may begin, or until it may call a tool.
+    /// An agent waiting to start or to call a tool.
     Wait,
-    /// An agent asks a model.
+    /// An agent's model request.
     Request(Request),
 }
 
-/// What is under way on a node.
+/// The activities in flight on a node, by job.
 pub struct UnderWay {
     activities: Mutex<BTreeMap<(JobId, u64), Activity>>,
     clock: Arc<dyn Clock>,
 }
 
 impl UnderWay {
-    /// Nothing yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             activities: Mutex::default(),
@@ -58,7 +55,7 @@ impl UnderWay {
         }
     }
 
-    /// The requests of a job.
+    /// Returns the job's model requests in flight.
     pub fn of(&self, job_id: JobId) -> Vec<Request> {
         let activities = self.lock();
         let own = activities.range(all_of(job_id));
@@ -69,7 +66,7 @@ impl UnderWay {
         requests.collect()
     }
 
-    /// Whether a job has agents, and all of them wait.
+    /// Whether the job has agents and all of them are waiting.
     pub(super) fn only_waits(&self, job_id: JobId) -> bool {
         let mut agents = 0;
         let mut waits = 0;
@@ -83,7 +80,7 @@ impl UnderWay {
         agents > 0 && waits >= agents
     }
 
-    /// Notes a request that is about to be made, until the answer is dropped.
+    /// Tracks a new model request until the returned guard is dropped.
     pub(super) fn ask(self: &Arc<Self>, job_id: JobId, model: &ModelName) -> Noted {
         let request = Request {
             model: model.clone(),
@@ -93,7 +90,7 @@ impl UnderWay {
         self.begin(job_id, Activity::Request(request))
     }
 
-    /// Notes something that begins, until the answer is dropped.
+    /// Tracks an activity until the returned guard is dropped.
     pub(super) fn begin(self: &Arc<Self>, job_id: JobId, activity: Activity) -> Noted {
         let mut activities = self.lock();
         let last = activities.range(all_of(job_id)).next_back();
@@ -111,26 +108,25 @@ impl UnderWay {
     }
 }
 
-/// Where everything of a job is noted.
+/// Returns the key range of a job's activities.
 const fn all_of(job_id: JobId) -> RangeInclusive<(JobId, u64)> {
     (job_id, 0)..=(job_id, u64::MAX)
 }
 
-/// The note of something that is under way.
+/// Removes an activity from the tracker when dropped.
 pub(super) struct Noted {
     under_way: Arc<UnderWay>,
     place: (JobId, u64),
 }
 
 impl Noted {
-    /// The request has come this far.
     pub(super) fn is_now(&self, phase: Phase) {
         if let Some(Activity::Request(request)) = self.under_way.lock().get_mut(&self.place) {
             request.phase = phase;
         }
     }
 
-    /// Whether the provider has the request.
+    /// Whether the request is currently at its provider.
     pub(super) fn is_out(&self) -> bool {
         let activities = self.under_way.lock();
         matches!(activities.get(&self.place), Some(Activity::Request(request)) if request.phase == Phase::Out)

@@ -1,9 +1,10 @@
-//! Tasks that wait for a worker, and the long polls of workers that wait for a task.
+//! Matches tasks that are waiting for an SDK worker with the workers' long polls.
 //!
-//! A task wakes one poll, which then takes what it has slots for. A poll that ends passes its wake-up on if tasks remain.
+//! A task wakes one poll, which then leases as many tasks as it has free slots. A poll that ends passes its wake-up on
+//! if tasks remain.
 //!
-//! A task whose handler may be alive in a worker is reserved for that worker at first. No node has to remember which one it is,
-//! because polls list the tasks that they hold.
+//! A task whose handler may still be running in a worker is reserved for that worker at first. Nodes need not remember
+//! which worker that is, because each poll lists the tasks that its worker holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -20,25 +21,24 @@ use tokio::sync::{Notify, oneshot};
 use crate::inbox::{Inbox, Listener};
 use crate::metrics;
 
-/// How long a task is reserved for the worker that holds its handler.
+/// Time for which a task is reserved for the worker that holds its handler.
 const RESERVATION: Duration = Duration::from_secs(2);
 
-/// The workers that a task can go to.
+/// A task's requirements for its worker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Demand {
-    /// Their tenant.
     pub tenant: TenantId,
-    /// A role that they run.
+    /// The role that the worker must run.
     pub role: String,
-    /// Their version; any if `None`.
+    /// The required worker version, or `None` for any.
     pub version: Option<String>,
-    /// The task, while it is reserved for the worker that holds it.
+    /// The task's ID, while it is reserved for the worker that holds it.
     #[serde(default)]
     pub reserved: Option<TaskId>,
 }
 
 impl Demand {
-    /// Whether a poll of its tenant and role may take its task.
+    /// Whether `poll` may lease the task. The caller must already have matched the tenant and role.
     pub fn is_met_by(&self, poll: &LeaseRequest) -> bool {
         let has_room = match (self.reserved, &poll.holding) {
             (Some(task_id), Some(held)) => held.contains(&task_id),
@@ -47,43 +47,42 @@ impl Demand {
         has_room && self.accepts(poll.version.as_deref())
     }
 
-    /// Whether a worker of its tenant and role that has this version meets it.
+    /// Whether a worker with this version is acceptable.
     pub fn accepts(&self, version: Option<&str>) -> bool {
         self.version.is_none() || self.version.as_deref() == version
     }
 }
 
-/// The tasks of one job that wait for the same workers.
+/// The waiting tasks of one job that have the same worker requirements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerWait {
-    /// Those workers.
     pub demand: Demand,
     /// The number of tasks.
     pub tasks: u64,
     /// The start of the longest wait.
     pub since: Timestamp,
-    /// The versions of the workers that poll for the role at this node.
+    /// The versions of the workers that are polling this node for the role.
     pub polling: BTreeSet<Option<String>>,
 }
 
-/// A tenant, a role, and a number in the order of arrival.
+/// A tenant, a role and an arrival sequence number.
 type Place = (TenantId, String, u64);
 
 fn places(tenant: &TenantId, role: &str) -> RangeInclusive<Place> {
     (tenant.clone(), role.to_owned(), 0)..=(tenant.clone(), role.to_owned(), u64::MAX)
 }
 
-/// An agent in this process, as a function that serves the inbox of one task.
+/// An in-process agent: a function that serves one task's inbox.
 pub type LocalAgent = Arc<dyn Fn(Arc<Inbox>) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Such agents by their roles.
+/// In-process agents by role.
 pub type LocalAgents = BTreeMap<String, LocalAgent>;
 
-/// The queues of a node.
+/// A node's queues of waiting tasks and worker polls.
 pub struct WorkerQueues {
     state: Mutex<State>,
     clock: Arc<dyn Clock>,
-    /// The agents of a process that no worker can connect to; `None` in a daemon.
+    /// The in-process agents, if no worker can connect to this process. `None` in a daemon.
     local: Option<LocalAgents>,
 }
 
@@ -122,7 +121,6 @@ impl State {
 }
 
 impl WorkerQueues {
-    /// Creates empty queues.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             state: Mutex::default(),
@@ -131,14 +129,14 @@ impl WorkerQueues {
         }
     }
 
-    /// Gives tasks to these agents alone, in a process that no worker can connect to.
+    /// Runs tasks only on these in-process agents, for a process that no worker can connect to.
     #[must_use]
     pub fn with_only(mut self, agents: LocalAgents) -> Self {
         self.local = Some(agents);
         self
     }
 
-    /// Waits until a worker has leased a task; `None` if none can come.
+    /// Waits until a worker leases the task, or returns `None` if no worker can connect.
     pub(super) async fn wait(&self, job_id: JobId, demand: Demand) -> Option<Listener> {
         struct Queued<'a>(&'a WorkerQueues, Place);
         impl Drop for Queued<'_> {
@@ -184,7 +182,7 @@ impl WorkerQueues {
         leased.await.ok()
     }
 
-    /// Registers a worker's poll, until the result is dropped.
+    /// Registers a worker's poll until the result is dropped.
     pub fn poll<'a>(&'a self, tenant: &'a TenantId, request: &'a LeaseRequest) -> Poll<'a> {
         let roles = &request.roles;
         let sleeper = Arc::new(Sleeper {
@@ -208,12 +206,12 @@ impl WorkerQueues {
         }
     }
 
-    /// Wakes a poll for a task that waits at another node.
+    /// Wakes a poll for a task that is waiting on another node.
     pub fn wake(&self, demand: &Demand) {
         self.lock().wake(demand);
     }
 
-    /// Returns the workers that tasks wait for.
+    /// Returns the distinct worker requirements of all waiting tasks.
     pub fn demands(&self) -> BTreeSet<Demand> {
         self.lock()
             .tasks
@@ -233,7 +231,7 @@ impl WorkerQueues {
         counts
     }
 
-    /// Returns what the tasks of a job wait for.
+    /// Returns the job's waiting tasks, grouped by their worker requirements.
     pub(super) fn waits_of(&self, job_id: JobId) -> Vec<WorkerWait> {
         let state = self.lock();
         let mut waits = BTreeMap::new();
@@ -255,7 +253,7 @@ impl WorkerQueues {
     }
 }
 
-/// A worker's poll.
+/// A worker's registered long poll.
 pub struct Poll<'a> {
     queues: &'a WorkerQueues,
     tenant: &'a TenantId,
@@ -265,7 +263,7 @@ pub struct Poll<'a> {
 }
 
 impl Poll<'_> {
-    /// Leases the tasks that have waited longest, and returns the role, the job and the inbox of each.
+    /// Leases the longest-waiting tasks, and returns the role, job and inbox of each.
     pub fn take(&self) -> Vec<(String, JobId, Arc<Inbox>)> {
         let mut request = self.sleeper.request.clone();
         let lease_time = Duration::from_secs(request.lease_seconds);
@@ -290,7 +288,7 @@ impl Poll<'_> {
         taken
     }
 
-    /// Waits until there may be a task.
+    /// Waits until a task may be available.
     pub async fn woken(&self) {
         self.sleeper.woken.notified().await;
     }

@@ -16,23 +16,23 @@ use tokio::task::JoinSet;
 
 use super::{Inbox, lease_ended};
 
-/// The failure of a text filter whose output is no text.
+/// The error for a text filter whose output is not valid UTF-8.
 pub(crate) const NOT_UTF8: &str = "invalid output: expected UTF-8";
 
 type Program = Arc<Mutex<Box<dyn Process>>>;
 
-/// An inbox as a process. Dropping it closes the inbox.
+/// Adapts an inbox to the [`Process`] trait. Dropping it closes the inbox.
 pub struct Listener {
     inbox: Arc<Inbox>,
-    /// Moves the lines of a sandboxed program to and from the inbox, until the program ends.
+    /// Relays lines between a sandboxed program and the inbox until the program ends.
     relay: BoxFuture<'static, Heard>,
     program: Option<Program>,
-    /// The task of an agent in this process, which ends with the listener.
+    /// The task of an in-process agent, which is aborted when the listener is dropped.
     agent: JoinSet<()>,
 }
 
 impl Listener {
-    /// Creates the inbox of a worker that may be silent for so long.
+    /// Creates a listener for a worker that may be silent for up to `lease_time`.
     pub fn of_worker(lease_time: Duration, clock: Arc<dyn Clock>) -> Self {
         Self {
             inbox: Arc::new(Inbox::new(Some(lease_time), clock)),
@@ -42,7 +42,7 @@ impl Listener {
         }
     }
 
-    /// Starts an agent of this process, which serves the inbox.
+    /// Spawns an in-process agent that serves a new inbox.
     pub(crate) fn of_agent(
         serve: impl FnOnce(Arc<Inbox>) -> BoxFuture<'static, ()>,
         clock: Arc<dyn Clock>,
@@ -61,7 +61,8 @@ impl Listener {
         }
     }
 
-    /// Joins the lines of a program with its calls of the model endpoint. A text filter is given `text`.
+    /// Creates a listener that merges a program's output lines with its model endpoint calls. With `text`, the program
+    /// runs as a text filter on that input.
     pub(crate) fn of_program(
         mut process: Box<dyn Process>,
         text: Option<String>,
@@ -83,13 +84,12 @@ impl Listener {
         }
     }
 
-    /// Returns the other end.
     pub fn inbox(&self) -> Arc<Inbox> {
         Arc::clone(&self.inbox)
     }
 }
 
-/// Returns the model endpoint whose calls are steps of an inbox's task.
+/// Returns a model endpoint whose calls become steps of the inbox's task.
 fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
     Arc::new(move |path, betas, body| {
         let message = || {
@@ -140,7 +140,7 @@ async fn converse(process: Program, inbox: Arc<Inbox>) -> Heard {
     }
 }
 
-/// Gives a text filter its input, and returns all that it writes, with its end.
+/// Sends `text` to a text filter, and returns its whole output and how it ended.
 pub(crate) async fn filtered(process: &mut dyn Process, text: String) -> (Vec<u8>, Heard) {
     let mut told = Told {
         bytes: text.into_bytes(),
@@ -200,7 +200,7 @@ impl Process for Listener {
     }
 
     fn complaint(&mut self) -> String {
-        // It is asked for only when the task ends, so the relay may let go of the program.
+        // This is only called when the task ends, so the relay can release its lock on the program.
         self.relay = Box::pin(pending());
         let program = self.program.as_ref().and_then(|program| program.try_lock().ok());
         program.map(|mut program| program.complaint()).unwrap_or_default()

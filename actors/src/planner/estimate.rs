@@ -1,7 +1,7 @@
-//! What a plan costs, told before anything is spent: what its tasks usually ask for, and the most that they can.
+//! Estimates a plan's typical and maximum cost before it runs.
 //!
-//! The most is a bound, because the runtime holds every task to it: a number of steps, each with a prompt and an answer of
-//! bounded length. What is usual is a guess: one question for each task, about as much text as there is to read.
+//! The maximum is a true upper bound, because the runtime limits every task's number of steps and the length of each
+//! prompt and answer. The typical cost is a guess, based on one model call per task and on the amount of text to read.
 
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::ModelName;
@@ -14,43 +14,41 @@ use anthill_contracts::job::shape::{DebateForm, Selector};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::model::Price;
 
-/// Bytes of a token, as most tokenizers count prose and code.
+/// Typical bytes per token for prose and code.
 const BYTES_PER_TOKEN: u64 = 4;
 
-/// Prompts are held to their limit at [`BYTES_PER_TOKEN`]; dense text has up to this many times as many tokens.
+/// Prompt limits assume [`BYTES_PER_TOKEN`]. Dense text has up to this many times more tokens.
 const DENSITY_MAX: u64 = 2;
 
-/// Tokens of a usual answer, where the limit allows that many.
+/// Typical length of an answer, if the output limit allows it.
 const ANSWER_TOKENS: u64 = 500;
 
-/// Tokens around a row, around a cell or a chosen value, and of any other field of its answer.
+/// Token overhead of a row. The next two constants cover a cell or chosen value, and any other output field.
 const ROW_TOKENS: u64 = 40;
 const CELL_TOKENS: u64 = 10;
 const FIELD_TOKENS: u64 = 40;
 
-/// Elements of a usual list that a node makes.
+/// Typical length of a list that a node produces.
 const ELEMENTS: u64 = 10;
 
-/// How often a role with tools usually asks before it answers.
+/// Typical number of model calls per task for a role with tools.
 const QUESTIONS_WITH_TOOLS: u64 = 4;
 
-/// What a job is about, as far as its cost depends on it.
+/// Estimates the cost of a job's plan.
 #[derive(Clone, Copy)]
 pub struct Costing<'a> {
-    /// What was asked for.
     pub spec: &'a JobSpec,
-    /// Who works.
     pub roles: &'a Roles,
-    /// The documents, one item for each part.
+    /// The job's documents, with one item per chunk.
     pub listed: &'a [std::sync::Arc<Item>],
-    /// What models cost; nothing is added for one without a price.
+    /// Returns a model's price. A model without one adds no dollar cost.
     pub price: &'a dyn Fn(&ModelName) -> Option<Price>,
-    /// The largest prompt that a model's window can take, if that is known.
+    /// Returns the largest prompt that fits a model's context window, if known.
     pub window: &'a dyn Fn(&ModelName) -> Option<u32>,
 }
 
 impl Costing<'_> {
-    /// What each node of a plan may cost.
+    /// Returns the estimated cost of each plan node.
     pub fn nodes(&self, plan: &Plan) -> Vec<NodeCost> {
         let costs = plan.iter().map(|node| {
             let (tasks, tasks_guessed) = self.tasks(plan, node);
@@ -58,7 +56,7 @@ impl Costing<'_> {
             let (usual, most) = role.map_or((Amount::ZERO, Some(Amount::ZERO)), |role| {
                 let (runs, runs_max) = runs(node);
                 let usual = times(self.usual(plan, node, role, tasks), runs);
-                // Subtasks are bounded only by the node's budget.
+                // Subtasks are limited only by the node's budget.
                 let delegates = node
                     .roles()
                     .any(|name| !self.roles.bundle().delegates_of(name).is_empty());
@@ -83,7 +81,7 @@ impl Costing<'_> {
         costs.collect()
     }
 
-    /// How many tasks a node has, and whether that is a guess.
+    /// Returns a node's number of tasks, and whether that number is a guess.
     fn tasks(&self, plan: &Plan, node: &PlanNode) -> (u64, bool) {
         if node.kind != NodeKind::Map {
             return (1, false);
@@ -124,14 +122,14 @@ impl Costing<'_> {
             .plus(opinion)
     }
 
-    /// Whose opinion is asked for, not the role that has done the work.
+    /// Returns the critic role that reviews `role`'s work with a model, if any.
     fn critic(&self, node: &PlanNode, role: &ReadyRole) -> Option<&ReadyRole> {
         let critic = role.spec.critic();
         let critic = critic.filter(|_| node.review && self.spec.review.opinion)?;
         self.roles.get(critic).map(|critic| &**critic)
     }
 
-    /// Tokens of everything that the tasks of a node are handed.
+    /// Returns the total input tokens of a node's tasks.
     fn tokens_to_read(&self, plan: &Plan, node: &PlanNode) -> u64 {
         if let Some(table) = self.spec.table() {
             return table.shown_bytes / BYTES_PER_TOKEN
@@ -200,7 +198,7 @@ impl Costing<'_> {
             {
                 return None;
             }
-            // Without a model that reads words, a program has none to ask.
+            // With only the built-in model, a program cannot make model calls.
             Run::Program(_) | Run::Worker(_) | Run::Native(_) | Run::Tool(_)
                 if self.critic(node, role).is_none() =>
             {
@@ -233,7 +231,7 @@ impl Costing<'_> {
     }
 }
 
-/// How often the tasks of a node may be done, by the subplans that it stands in.
+/// Returns the maximum number of times that the enclosing subplans repeat a node.
 fn rounds_max(plan: &Plan, node: &PlanNode) -> u64 {
     let repeated = plan
         .subplans_around(node)
@@ -243,7 +241,7 @@ fn rounds_max(plan: &Plan, node: &PlanNode) -> u64 {
         .product()
 }
 
-/// Returns how often a node's role typically runs for one task, and how often at most.
+/// Returns the typical and maximum number of runs of a node's role per task.
 fn runs(node: &PlanNode) -> (u64, u64) {
     match (&node.width, &node.debate) {
         (Some(width), _) => {
@@ -269,7 +267,7 @@ fn runs(node: &PlanNode) -> (u64, u64) {
     }
 }
 
-/// Caps the cost of all attempts or statements of a node at its budget.
+/// Caps the combined cost of a `width` or `debate` node at the node's budget.
 fn within_budget(most: Amount, node: &PlanNode) -> Amount {
     let cap = |dimension| {
         most.get(dimension).min(
@@ -299,7 +297,7 @@ struct Usual {
     tokens_out: u64,
 }
 
-/// Tokens of what a role is told whatever it works on.
+/// Returns the tokens of a role's fixed prompt: its system and user text and its output schema.
 fn words_of(role: &ReadyRole) -> u64 {
     let contract = role
         .contract(role.spec.columns.is_empty() || role.spec.has_verifier())

@@ -1,10 +1,10 @@
-//! A plan as a graph: who needs whom.
+//! Algorithms on a plan's dependency graph.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::job::plan::{Plan, PlanNode};
 
-/// Every node by its name; of two with one name, the first.
+/// Indexes the nodes by name. For a duplicate name, the first node wins.
 pub(super) fn by_name(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
     let mut nodes = BTreeMap::new();
     for node in plan.iter() {
@@ -13,7 +13,7 @@ pub(super) fn by_name(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
     nodes
 }
 
-/// Nodes that no node needs, in the order of the plan.
+/// Returns the nodes that no other node depends on, in plan order.
 pub(super) fn ends(plan: &Plan) -> Vec<&PlanNode> {
     let needed: BTreeSet<&str> = plan
         .nodes
@@ -26,14 +26,14 @@ pub(super) fn ends(plan: &Plan) -> Vec<&PlanNode> {
         .collect()
 }
 
-/// A cycle, as the names along it with the first one again at the end; nothing where there is none.
+/// Returns the names along a dependency cycle, with the first repeated at the end, or `None` if the plan is acyclic.
 pub(super) fn cycle(plan: &Plan) -> Option<Vec<&str>> {
     let stuck = stuck(plan);
     let mut path: Vec<&str> = Vec::new();
     let mut at = *stuck.keys().next()?;
     while !path.contains(&at) {
         path.push(at);
-        // A stuck node needs at least one other stuck node, or it would have been done.
+        // Every stuck node depends on a stuck node, or it would have been removed.
         at = stuck
             .get(at)?
             .deps
@@ -47,7 +47,8 @@ pub(super) fn cycle(plan: &Plan) -> Option<Vec<&str>> {
     Some(cycle)
 }
 
-/// Nodes that can never start, because some node they need needs them. Unknown names hold no node up here.
+/// Returns the nodes that can never start because they are in a cycle or depend on one. Unknown dependencies are
+/// ignored.
 fn stuck(plan: &Plan) -> BTreeMap<&str, &PlanNode> {
     let mut waiting = by_name(plan);
     loop {

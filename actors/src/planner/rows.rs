@@ -1,4 +1,4 @@
-//! The plan of a job over the rows of a table.
+//! Generates the plan for a job that runs over a table's rows.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::rows::{ROWS_NODE, RowsSpec};
 use anthill_contracts::job::spec::{JobSpec, Shape};
 
-/// Returns a spec with the plan that its `rows` imply, if it has any.
+/// Adds the plan that `spec.rows` implies. A spec without `rows` is returned unchanged.
 pub fn with_rows_plan(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Result<Arc<JobSpec>, UserError> {
     let Some(rows) = &spec.rows else { return Ok(spec) };
     let refused = |message: &str| UserError::new(&codes::SPEC_VALUE, message);
@@ -19,7 +19,7 @@ pub fn with_rows_plan(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Result<Arc<Job
     let role = &bundle.roles[name];
     let plan = Plan::from_iter([PlanNode {
         role: Some(name.to_owned()),
-        // A worker may bring a check of its own.
+        // An SDK worker may provide its own check.
         review: !role.checks.is_empty() || matches!(role.run, Run::Worker(_)),
         optional: true,
         ..PlanNode::new(ROWS_NODE, NodeKind::Map)

@@ -1,4 +1,4 @@
-//! Whether a job spec says something that can be done, before it is submitted.
+//! Validates a job spec before it is submitted.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -23,17 +23,17 @@ use serde_json::Value;
 use super::expand;
 use super::validate::reads_documents;
 
-/// Most inputs of a job.
+/// Maximum number of inputs of a job.
 const INPUTS_MAX: usize = 64;
 
-/// Most patterns of one input, and most bytes of one.
+/// Maximum number of `include` or `exclude` patterns of an input.
 const PATTERNS_MAX: usize = 64;
 const PATTERN_BYTES_MAX: usize = 512;
 
 /// Maximum number of plans that an error lists.
 const PLANS_LISTED_MAX: usize = 12;
 
-/// Whether workers run all roles of a bundle.
+/// Whether all of a bundle's roles run on SDK workers.
 pub fn is_for_workers(bundle: &Bundle) -> bool {
     let mut roles = bundle.roles.values();
     bundle.name != CALL_BUNDLE
@@ -41,7 +41,7 @@ pub fn is_for_workers(bundle: &Bundle) -> bool {
         && roles.all(|role| matches!(role.run, Run::Worker(_)))
 }
 
-/// Returns a spec with the defaults that depend on its bundle.
+/// Applies the defaults that depend on the job's bundle.
 pub fn with_defaults(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Arc<JobSpec> {
     if spec.work.has_open_steps() || spec.work.has_default_answer_limit() {
         Arc::make_mut(&mut spec).work.settle_steps(is_for_workers(bundle));
@@ -49,7 +49,7 @@ pub fn with_defaults(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Arc<JobSpec> {
     spec
 }
 
-/// The first thing that is wrong with a spec, with its code and what is allowed.
+/// Validates a spec. Returns the first error, with its code and the allowed values.
 pub fn validate_spec(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     texts(spec, is_for_workers(roles.bundle()))?;
     labels(spec)?;
@@ -109,7 +109,7 @@ fn texts(spec: &JobSpec, is_for_workers: bool) -> Result<(), UserError> {
 }
 
 fn labels(spec: &JobSpec) -> Result<(), UserError> {
-    // A turn may get one more after a restore.
+    // A conversation turn may gain one more label after a restore.
     if spec.labels.len() > 32 + usize::from(spec.conversation.is_some())
         || !spec.labels.keys().all(|name| is_name(name))
     {
@@ -139,7 +139,7 @@ pub fn is_advised(spec: &JobSpec, bundle: &Bundle) -> bool {
     matches!(&spec.shape, Shape::Named(name) if name == ADVISED && !bundle.plans.contains_key(name))
 }
 
-/// The plans that the job may be carried out by, as far as they are known.
+/// Returns the expanded plans that the job may use, to the extent that they are known in advance.
 fn plans(spec: &JobSpec, roles: &Roles) -> Vec<Plan> {
     let bundle = roles.bundle();
     let plans = &roles.bundle().plans;
@@ -154,12 +154,12 @@ fn plans(spec: &JobSpec, roles: &Roles) -> Vec<Plan> {
     known.into_iter().map(|plan| expand(plan, bundle).0).collect()
 }
 
-/// The roles that may ask a model in a job, as far as its plan is known.
+/// Returns the roles that may call a model in this job. If a model writes the plan, all roles are considered.
 pub fn asking<'a>(spec: &JobSpec, roles: &'a Roles) -> Vec<&'a Arc<ReadyRole>> {
     let bundle = roles.bundle();
     let plans: Option<Vec<Plan>> = match &spec.shape {
         Shape::Plan | Shape::Named(_) => Some(plans(spec, roles)),
-        // What was learned may choose any.
+        // Learned knowledge may select any of the plans.
         Shape::Auto => {
             let whole = bundle.plans.iter().filter(|(name, _)| !bundle.is_part(name));
             Some(whole.map(|(_, plan)| expand(plan, bundle).0).collect())
@@ -180,7 +180,7 @@ pub fn asking<'a>(spec: &JobSpec, roles: &'a Roles) -> Vec<&'a Arc<ReadyRole>> {
     names.filter_map(|name| roles.get(name)).filter(asks).collect()
 }
 
-/// A role that reads words needs a model that does: the built-in one would make sentences of the question.
+/// Rejects the built-in model for roles that need a language model. It would only build sentences from the question.
 fn model(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let plans = plans(spec, roles);
     let nodes = plans.iter().flat_map(Plan::iter);
@@ -202,7 +202,7 @@ fn model(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     }
 }
 
-/// What the roles work on must have the form that the bundle wants.
+/// Checks the job's parameters against the bundle's schema.
 fn params(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let Some(contract) = roles.params() else {
         return Ok(());
@@ -229,13 +229,13 @@ fn params(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     }
 }
 
-/// Whether a schema only lists optional fields. The empty object fits it then, which saves compiling it.
+/// Whether a schema only lists optional fields. An empty object then matches it, so it need not be compiled.
 fn is_all_optional(schema: &Value) -> bool {
     let only_lists = |key: &String| ["type", "properties", "additionalProperties"].contains(&key.as_str());
     schema["type"] == "object" && schema.as_object().is_some_and(|keys| keys.keys().all(only_lists))
 }
 
-/// A named plan must be there, and one for jobs that name none.
+/// Checks that the bundle has the named plan, or a default plan if the job names none.
 fn shape(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let plans = &roles.bundle().plans;
     if spec.shape == Shape::Auto || is_advised(spec, roles.bundle()) {
@@ -343,11 +343,11 @@ fn work(work: &WorkSpec) -> Result<(), UserError> {
         &(1..=4 * 1024 * 1024 * 1024),
     )?;
     within("work.priority", work.priority, &(1..=WorkSpec::PRIORITY_MAX))?;
-    // Readers hold one chunk each, and take no longer ones.
+    // Each reader holds one chunk, and accepts none larger than this.
     within("work.chunk_bytes", work.chunk_bytes, &(1_024..=256 * 1024))
 }
 
-/// A tool that the job forces must be one that some role has.
+/// Checks that some role has the tool that the job forces.
 fn tool_choice(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let Some(ToolChoice::Named(name)) = &spec.work.tool_choice else {
         return Ok(());

@@ -1,7 +1,7 @@
-//! Plans within plans: a node of kind `subplan` stands for the nodes of another plan of the bundle.
+//! Subplan expansion: a `subplan` node is expanded to the nodes of another plan in the bundle.
 //!
-//! They become nodes of the job's own plan, under the same lead and budget, before anything begins. The choice rejected
-//! was a job of its own for each: then budget, cancellation, resumption and partial results would all exist twice.
+//! These nodes join the job's plan before it starts, under the same lead and budget. Subplans are not separate jobs,
+//! because that would duplicate budgets, cancellation, resumption and partial results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use anthill_contracts::job::plan::{NODES_MAX, NodeKind, Plan, PlanNode};
 use super::result_node;
 use super::validate::PlanFlaw;
 
-/// Most plans within each other.
+/// Maximum nesting depth of subplans.
 const DEPTH_MAX: usize = 8;
 
-/// The plan with the nodes of each subplan before its own node, and the role of each `tool`; and what is wrong with
-/// nodes that could not be put there.
+/// Inserts each subplan's nodes before the `subplan` node, and sets the role of each `tool` node. Also returns the
+/// violations found while doing so.
 pub fn expand(plan: &Plan, bundle: &Bundle) -> (Plan, Vec<PlanFlaw>) {
     let plan = &ordered(plan);
     let taken = plan.iter().map(|node| node.id.clone()).collect();
@@ -54,7 +54,8 @@ pub fn expand(plan: &Plan, bundle: &Bundle) -> (Plan, Vec<PlanFlaw>) {
     (expanded, growing.flaws)
 }
 
-/// Returns the plan with each node's `after` among its `deps`, where scheduling looks. A node in both is a plain dependency.
+/// Copies each node's `after` into its `deps`, which the scheduler reads. A node listed in both is an ordinary
+/// dependency.
 fn ordered(plan: &Plan) -> Plan {
     let mut plan = plan.clone();
     for node in plan.nodes.iter_mut().filter(|node| !node.after.is_empty()) {
@@ -65,12 +66,13 @@ fn ordered(plan: &Plan) -> Plan {
     plan
 }
 
-/// The role of a node that calls a tool.
+/// Returns the role of a node that calls a tool.
 fn role_of(node: &PlanNode) -> Option<String> {
     node.tool.as_deref().map(role_of_tool)
 }
 
-/// The plan without what [`expand`] has added. After a round, `rounds_max` and `instructions` are those of the next.
+/// Reverses [`expand`]. If a subplan has completed a round, its `rounds_max` and `instructions` apply to the next
+/// round.
 pub fn collapse(plan: &Plan) -> Plan {
     let own = plan
         .iter()
@@ -90,8 +92,10 @@ pub fn collapse(plan: &Plan) -> Plan {
     .collect()
 }
 
-/// The nodes of one more round of a subplan, with the subplan that waits for them. `earlier` is what the last round has
-/// made, if anything: it is handed on, so that it can be mended. No node gets a name that is taken.
+/// Expands one more round of a subplan. Returns the new nodes, and the subplan node that waits for them.
+///
+/// `earlier` names the previous round's result, if any, which the new round receives so that it can fix it. The new
+/// nodes avoid the names in `taken`.
 pub fn another_round(
     node: &PlanNode,
     bundle: &Bundle,
@@ -121,7 +125,7 @@ struct Growing<'a> {
     bundle: &'a Bundle,
     taken: BTreeSet<String>,
     nodes: Vec<PlanNode>,
-    /// The node of the plan as it was written, which is taken apart now.
+    /// The node of the original plan that is being expanded.
     written: &'a str,
     flaws: Vec<PlanFlaw>,
 }
@@ -135,7 +139,7 @@ impl<'a> Growing<'a> {
         });
     }
 
-    /// Adds a node behind the nodes of its subplan, if it is one. `path` names the plans that it stands in.
+    /// Adds a node, preceded by its inner nodes if it is a subplan. `path` names the enclosing plans.
     fn add(&mut self, mut node: PlanNode, path: &[&'a str]) {
         if node.part.is_some() {
             self.refuse(
@@ -154,7 +158,7 @@ impl<'a> Growing<'a> {
         self.nodes.push(node);
     }
 
-    /// Adds the nodes of a subplan. Answers with the name of the one that gives its result.
+    /// Adds a subplan's nodes and returns the name of its result node.
     fn inner(&mut self, outer: &PlanNode, path: &[&'a str]) -> Option<String> {
         let (name, plan) = self.plan_of(outer, path)?;
         let plan = &ordered(plan);
@@ -181,7 +185,7 @@ impl<'a> Growing<'a> {
             let is_list = |node: &PlanNode| node.kind == NodeKind::List && node.over.is_none();
             let begins = inner.deps.iter().all(|dep| plan.node(dep).is_some_and(is_list));
             if begins && !is_list(inner) {
-                // What the subplan is given is given to those who begin it.
+                // The subplan's entry nodes inherit its inputs.
                 node.deps.extend(outer.deps.iter().cloned());
                 node.after.extend(outer.after.iter().cloned());
                 node.when = node.when.or_else(|| outer.when.clone());
@@ -225,7 +229,7 @@ impl<'a> Growing<'a> {
         None
     }
 
-    /// A name that says where a node stands, and that no other has.
+    /// Reserves a unique name of the form `OUTER-INNER`.
     fn free_name(&mut self, outer: &str, inner: &str) -> String {
         let name = format!("{outer}-{inner}");
         let name = free_name(&name, 2, &self.taken);
@@ -234,7 +238,7 @@ impl<'a> Growing<'a> {
     }
 }
 
-/// The name where it is free and short enough, else `NAME-N` with the first free number N from this one on.
+/// Returns `name` if it is unused and short enough, or else `NAME-N` with the lowest unused `N`, starting at `from`.
 pub fn free_name(name: &str, from: u32, taken: &BTreeSet<String>) -> String {
     if name.len() <= NAME_CHARS_MAX && !taken.contains(name) {
         return name.to_owned();

@@ -1,4 +1,4 @@
-//! Whether a plan can be carried out and its result be trusted.
+//! Checks that a plan can run and that its result can be trusted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,37 +18,38 @@ mod lists;
 mod questions;
 mod shapes;
 
-/// Most reasons that are given at once.
+/// Maximum number of violations reported at once.
 const REASONS_MAX: usize = 32;
 
-/// Most bytes of a node's instructions.
+/// Maximum length of a node's instructions.
 const INSTRUCTIONS_BYTES_MAX: usize = 4 * 1024;
 
-/// Most characters of a name that is quoted in a reason.
+/// Maximum length of a name quoted in a violation.
 const QUOTED_CHARS_MAX: usize = 80;
 
-/// What a node hands to the nodes that need it.
+/// The kind of output that a node passes to its dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Gives<'a> {
     Nothing,
-    /// Something to map over.
+    /// A list to map over.
     List,
     /// The output of this role.
     Output(&'a RoleSpec),
-    /// What a person has answered.
+    /// A person's answer.
     Answer,
-    /// Something, by a role that is missing: what is wrong is told already.
+    /// The output of a missing role, which has already been reported.
     Unknown,
 }
 
-/// Something that is wrong with a plan.
+/// A problem that makes a plan invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanFlaw {
-    /// The node that it is about; nothing where it is the plan as a whole. A subplan's name stands for the nodes within.
+    /// The affected node, or `None` for the plan as a whole. A node inside a subplan is reported under the subplan's
+    /// name.
     pub node: Option<String>,
-    /// What is wrong.
+    /// A description of the problem.
     pub message: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub remedy: &'static str,
 }
 
@@ -59,7 +60,7 @@ impl fmt::Display for PlanFlaw {
 }
 
 impl PlanFlaw {
-    /// Each in one sentence, for those who write the plan anew.
+    /// Formats each violation as one sentence for the plan's author.
     pub fn reasons(flaws: &[Self]) -> Vec<String> {
         flaws.iter().map(ToString::to_string).collect()
     }
@@ -73,13 +74,14 @@ impl PlanFlaw {
     }
 }
 
-/// Every reason why this plan is refused, its subplans included; none means that it is accepted.
+/// Returns all violations of a plan and its subplans. An empty result means that the plan is valid.
 ///
-/// The budget is held against the least that the plan must cost (a step and an agent for each node that asks a
-/// model) only where a person wrote the plan and can write a smaller one. A template with too small a budget goes as
-/// far as it comes and ends in a partial result. `documents` bounds what is known to be there to read.
+/// The budget is compared with the plan's minimum cost (one step and one agent per node that calls a model) only if the
+/// plan was written for this job, so that its author can write a smaller one. A bundle's plan with too small a budget
+/// runs until the budget is spent and ends with a partial result. `documents` is the number of documents known to be
+/// available.
 pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) -> Vec<PlanFlaw> {
-    // Nobody writes the plan of a table.
+    // The plan for a table is generated.
     if spec.rows.is_some() {
         return Vec::new();
     }
@@ -113,7 +115,7 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
     check.names();
     check.each_node("list only nodes of this plan in `deps`, each once", Check::deps);
     let is_graph = check.flaws.is_empty();
-    // Whose work a `check` hands on is found along its deps: in a cycle that search would never end.
+    // These checks follow deps to find the producer behind a `check` node, which would not terminate in a cycle.
     if !check.cycle() {
         check.each_node("remove the keys that its kind does not support", Check::kind);
         check.each_node(
@@ -146,7 +148,7 @@ pub fn validate(plan: &Plan, spec: &JobSpec, roles: &Roles, documents: usize) ->
             check.budget(node, spec);
         });
         if is_graph {
-            // Between other nodes than those that are meant, nothing fits.
+            // With invalid names or deps, these checks would only report follow-up errors.
             check.each_node(
                 "make it depend, directly or indirectly, on a node that produces one",
                 Check::change,
@@ -165,13 +167,13 @@ struct Check<'a> {
     plan: &'a Plan,
     roles: &'a Roles,
     nodes: BTreeMap<&'a str, &'a PlanNode>,
-    /// The node that is looked at, and what to do about what is wrong with it.
+    /// The node being checked, and the fix to suggest for its violations.
     about: (Option<&'a PlanNode>, &'static str),
     flaws: Vec<PlanFlaw>,
 }
 
 impl<'a> Check<'a> {
-    /// Notes something that is wrong with what is looked at.
+    /// Records a violation for the current node.
     fn refuse(&mut self, message: impl Into<String>) {
         let (node, remedy) = self.about;
         let written = node.map(|node| self.plan.subplans_around(node).last().unwrap_or(node));
@@ -182,7 +184,7 @@ impl<'a> Check<'a> {
         });
     }
 
-    /// The same with a remedy of its own.
+    /// Like [`Self::refuse`], but with a specific remedy.
     fn refuse_with(&mut self, remedy: &'static str, message: impl Into<String>) {
         let usual = std::mem::replace(&mut self.about.1, remedy);
         self.refuse(message);
@@ -212,7 +214,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether some nodes need each other.
+    /// Reports a dependency cycle and returns whether one was found.
     fn cycle(&mut self) -> bool {
         let Some(cycle) = graph::cycle(self.plan) else {
             return false;
@@ -241,7 +243,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Role, and what only some kinds can have.
+    /// Checks the node's role, and the keys that only some kinds support.
     fn kind(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
         let usual = std::mem::replace(&mut self.about.1, "choose a role that matches the node's kind");
@@ -280,7 +282,7 @@ impl<'a> Check<'a> {
         let id = quoted(&node.id);
         let kind = node.kind.as_str();
         if node.kind == NodeKind::Tool {
-            // It follows from what the node calls.
+            // A tool node's role is derived from its tool.
             return;
         }
         let takes_role = matches!(node.kind, NodeKind::Map | NodeKind::Reduce | NodeKind::Agent);
@@ -317,7 +319,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// The roles that suit a kind of node, as words.
+    /// Lists the roles that suit a kind of node, for an error message.
     fn fitting(&self, kind: NodeKind) -> String {
         let names = super::names(self.roles, |role| kinds_of(role.input).contains(&kind));
         if names.is_empty() {
@@ -369,7 +371,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether there is something to change for a role that proposes changes, and a critic that merges them.
+    /// Checks that a role that proposes changes has an artifact to change and a critic to merge them.
     fn change(&mut self, node: &PlanNode) {
         let Some(role) = self.role_of(node).filter(|role| role.proposes) else {
             return;
@@ -397,13 +399,13 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether a node proposes changes to what this one makes.
+    /// Whether `node` proposes changes to the output of `maker`.
     fn changes(&self, node: &PlanNode, maker: &str) -> bool {
         let changed = self.roles.changed_by(self.plan, node);
         changed.is_some_and(|changed| changed.id == maker)
     }
 
-    /// What flows along the edges, and that it reaches a node that uses it.
+    /// Checks that each node can use the outputs of its deps, and that outputs are consumed.
     fn flow(&mut self) {
         let plan = self.plan;
         for node in &plan.nodes {
@@ -412,10 +414,10 @@ impl<'a> Check<'a> {
             let given = self.given(node);
             for (dep, gives) in &given {
                 let is_map = self.nodes.get(dep).is_some_and(|dep| dep.kind == NodeKind::Map);
-                // What a subplan is given stands before all that begin it, whether they use it or not.
+                // A subplan's inputs are deps of all its entry nodes, whether or not they use them.
                 let is_of_subplan = self.nodes.get(dep).is_some_and(|dep| dep.within != node.within);
                 let is_taken = self.takes(node, *gives) || self.changes(node, dep);
-                // The arguments of a call are explicit, so its other deps can only be meant as an order.
+                // A tool call's arguments are explicit, so its other deps can only be ordering constraints.
                 let is_of_use =
                     is_taken || self.looks_into(node, dep) || is_of_subplan || node.kind == NodeKind::Tool;
                 let is_checked = is_map
@@ -486,7 +488,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// What a subplan gives: the work of its last node, or what that has checked.
+    /// Returns a subplan's output: that of its last node or, if that is a `check`, of the node that it checks.
     fn result_of(&self, node: &PlanNode) -> Gives<'a> {
         let result = node
             .deps
@@ -500,8 +502,8 @@ impl<'a> Check<'a> {
         role.map_or(Gives::Unknown, Gives::Output)
     }
 
-    /// Whether a node can do something with such an input. Nothing and lists of documents may stand before anybody, for
-    /// the order alone.
+    /// Whether `node` can use this kind of input. Any node may depend on a list or on a node without output, purely for
+    /// ordering.
     fn takes(&self, node: &PlanNode, gives: Gives<'_>) -> bool {
         let output = match gives {
             Gives::Output(maker) => maker.output.as_str(),
@@ -509,7 +511,7 @@ impl<'a> Check<'a> {
             Gives::Nothing | Gives::List | Gives::Unknown => return true,
         };
         match (node.kind, self.role_of(node)) {
-            // What is wrong with a missing role is told already.
+            // A missing role has already been reported.
             (NodeKind::Check | NodeKind::Join | NodeKind::Subplan | NodeKind::Ask, _)
             | (NodeKind::Reduce | NodeKind::Agent | NodeKind::Tool, None) => true,
             (NodeKind::Reduce | NodeKind::Agent | NodeKind::Tool, Some(role)) => {
@@ -520,7 +522,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// What a node makes must be used, and checked once more where its role says so.
+    /// Checks that a map's output is used, and that a node's output is checked if its role requires that.
     fn consumer(&mut self, node: &PlanNode) {
         let Gives::Output(role) = self.gives(node) else {
             return;
@@ -531,7 +533,7 @@ impl<'a> Check<'a> {
             .iter()
             .filter(|user| user.deps.contains(&node.id))
             .collect();
-        // The work of a subplan is checked where it is made.
+        // A subplan's output is checked at the node that produces it.
         let is_made = node.kind != NodeKind::Subplan;
         if role.verified
             && is_made
@@ -562,7 +564,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// One end that gives the job its result.
+    /// Checks that exactly one final node produces the job's result, and that no required node is optional.
     fn result(&mut self) {
         let plan = self.plan;
         let ends = graph::ends(plan);
@@ -629,7 +631,7 @@ impl<'a> Check<'a> {
     }
 }
 
-/// Whether a node cannot do without a role. A `map` over written-out items can.
+/// Whether a node requires a role. A `map` over literal items does not.
 const fn needs_role(node: &PlanNode) -> bool {
     match node.kind {
         NodeKind::Reduce | NodeKind::Agent | NodeKind::Tool => true,
@@ -638,13 +640,13 @@ const fn needs_role(node: &PlanNode) -> bool {
     }
 }
 
-/// Whether a node has something to do with the job's documents.
+/// Whether a node lists or reads the job's documents.
 pub(super) fn reads_documents(node: &PlanNode, roles: &Roles) -> bool {
     let role = node.role.as_ref().and_then(|name| roles.get(name));
     node.lists_inputs() || role.is_some_and(|role| role.spec.input == RoleInput::Inputs)
 }
 
-/// A name in a reason: bounded and on one line, because a model may have written it.
+/// Quotes a name for a message, truncated and on one line, because a model may have written it.
 fn quoted(name: &str) -> String {
     let name: String = name
         .chars()

@@ -1,8 +1,8 @@
-//! Puts a request together and keeps it within its cap.
+//! Assembles a model request and keeps it within its token limit.
 //!
-//! A conversation only grows: providers bind reasoning and their caches to everything that precedes them. Only its first message
-//! is ever shortened, and only when the conversation starts. To drop old turns, a new conversation starts whose first message
-//! recounts them.
+//! A conversation is append-only, because providers tie reasoning state and caches to the whole preceding prefix. Only
+//! the first message is ever shortened, and only when the conversation starts. To drop old turns, a new conversation is
+//! started whose first message recaps them.
 
 use anthill_bundle::roles::NotReady;
 use anthill_contracts::fault::AgentFailure;
@@ -22,17 +22,17 @@ use super::turns::{self, Drafted, FenceNames, TurnWriter};
 use super::{Manifest, WorkOrder, compaction, signals};
 use crate::step_loop::{POST_ARTIFACT, Turn};
 
-/// The requests of one agent. All of them begin with the same words, which are written once.
+/// Builds an agent's requests. They all share one prefix, which is rendered once.
 #[derive(Debug)]
 pub struct Prompts {
     opening: Box<Opening>,
-    /// Estimated tokens of the opening with nothing left out.
+    /// Estimated tokens of the prefix with nothing omitted.
     opening_tokens: u64,
     fence_names: FenceNames,
 }
 
 impl Prompts {
-    /// The requests for this work; refused where the role's templates cannot be filled.
+    /// Renders the prefix. Fails if the role's templates cannot be rendered.
     pub(super) fn new(mut order: WorkOrder) -> Result<Self, AgentFailure> {
         let refused = |error: NotReady| AgentFailure {
             reason: ReasonCode::ContractViolation,
@@ -64,8 +64,9 @@ impl Prompts {
         Ok(prompts)
     }
 
-    /// A composer ranks its input, which may have the findings of thousands of documents. Reading all of those would only run the
-    /// task out of steps. The offline extractor reads no pages.
+    /// Whether the agent may page through omitted input. A composer ranks its input, which can hold the findings of
+    /// thousands of documents, and reading all of it would only exhaust the task's steps. The offline extractor cannot
+    /// read pages.
     fn can_read_omitted_input(&self) -> bool {
         let order = &self.opening.order;
         order.role.spec.compose.is_none()
@@ -77,7 +78,7 @@ impl Prompts {
         self.opening_tokens > self.limits(&[], 0).material && !self.draft(&[]).omitted_input().is_empty()
     }
 
-    /// Lets the agent read the input that its first message has no room for.
+    /// Offers the paging tool for the input that does not fit in the first message.
     fn page_input(&mut self) {
         let opening = &mut *self.opening;
         let mut pager = opening
@@ -85,7 +86,8 @@ impl Prompts {
             .take()
             .unwrap_or_else(|| Pager::offer(&mut opening.order));
         opening.tools_tokens = opening.order.tools.iter().map(tool_tokens).sum();
-        // The note that names the tool takes room too, and is written for any input.
+        // The note about the tool also takes space, and appears only for non-empty input, so measure with a
+        // placeholder.
         pager.input.push('…');
         opening.pager = Some(pager);
         let input = self.draft(&[]).omitted_input();
@@ -94,7 +96,7 @@ impl Prompts {
         }
     }
 
-    /// Returns the size up to which a prompt may grow to deliver what the model has not read yet.
+    /// Returns the token limit up to which a prompt may grow to deliver content that the model has not read yet.
     fn delivery_tokens(&self, lowered: Option<u64>) -> u64 {
         let order = &self.opening.order;
         u64::from(order.window_tokens.unwrap_or(order.context_tokens_max)).min(lowered.unwrap_or(u64::MAX))
@@ -105,11 +107,12 @@ impl Prompts {
         let order = &self.opening.order;
         let mut usual = u64::from(order.context_tokens_max);
         if order.role.spec.input == RoleInput::Outputs && order.role.spec.compose.is_none() {
-            // Its material is the unread results of other tasks.
+            // The material consists of other tasks' results, which the model has not read yet.
             usual = usual.max(self.opening_tokens + usual / 2);
         }
         let lowered = lowered_limit(turns);
-        // A provider's rejection never costs input that the model has not seen: the task fails instead, and names the remedy.
+        // A provider's rejection never drops input that the model has not seen. The task fails instead, with an error
+        // that names the fix.
         let is_seen = turns.iter().any(|turn| matches!(turn, Turn::Reply(_)));
         Limits {
             seen: usual.min(self.delivery_tokens(lowered)),
@@ -121,7 +124,8 @@ impl Prompts {
         let Opening { order, pager, .. } = &*self.opening;
         let room = |lowered| {
             let limit = self.delivery_tokens(lowered);
-            // Three quarters of what is free, at four bytes for a token. Where little is free, the opening is shortened.
+            // Use three quarters of the free tokens, at four bytes each. If few are free, the prefix is shortened to
+            // make space.
             usize::try_from((limit.saturating_sub(self.opening_tokens) * 3).max(limit)).unwrap_or(usize::MAX)
         };
         TurnWriter {
@@ -166,19 +170,19 @@ impl Prompts {
         draft
     }
 
-    /// The request that follows these turns, and what it is made of.
+    /// Returns the request that follows these turns, and its manifest.
     pub fn assemble(&self, turns: &[Turn]) -> (ModelRequest, Manifest) {
         let draft = self.draft(turns);
         let manifest = draft.manifest();
         (draft.finish(self.settings(turns)), manifest)
     }
 
-    /// Returns the page that a call asks for, if it is a call for one.
+    /// Returns the requested page if `call` is a call of the paging tool.
     pub(crate) fn read_on(&self, turns: &[Turn], call: &ToolCall) -> Option<ToolOutput> {
         self.opening.pager.as_ref()?.read(turns, call)
     }
 
-    /// Returns what the user must know about the prompts that led to the answer after these turns.
+    /// Returns warnings for the user about input or results that the model did not see during these turns.
     pub(crate) fn warnings(&self, turns: &[Turn]) -> Vec<TaskWarning> {
         let pager = self.opening.pager.as_ref();
         let unread = pager
@@ -220,7 +224,7 @@ impl Prompts {
             return false;
         };
         let fresh = compaction::fresh(turns);
-        // The model must have seen a result before it is summarized away, so the latest reply's do not count.
+        // The model must see a result before it is summarized, so the results of the latest reply do not count.
         let seen = &fresh[..fresh
             .iter()
             .rposition(|turn| matches!(turn, Turn::Reply(_)))
@@ -229,7 +233,8 @@ impl Prompts {
         usual_tokens(drafted.iter().map(Drafted::bytes).sum()) > u64::from(limit)
     }
 
-    /// Whether a request of this many tokens exceeds the cap, and a new conversation would be clearly shorter.
+    /// Whether a request of this many tokens exceeds the limit, and a new conversation would fit or be at least 10%
+    /// shorter.
     pub(super) fn needs_new_conversation(&self, turns: &[Turn], tokens: u64) -> bool {
         let cap = self.limits(turns, 0).seen;
         if tokens <= cap || matches!(turns.last(), None | Some(Turn::NewConversation)) {
@@ -239,8 +244,8 @@ impl Prompts {
         anew.tokens() <= cap.max(tokens - tokens / 10)
     }
 
-    /// Returns the settings of the request after these turns. A forced call applies to the first one only, or the loop would
-    /// never end.
+    /// Returns the settings for the request after these turns. A forced tool call applies only to the first request, or
+    /// the loop would never end.
     fn settings(&self, turns: &[Turn]) -> ModelSettings {
         let order = &self.opening.order;
         let last = turns

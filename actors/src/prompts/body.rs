@@ -1,12 +1,12 @@
-//! The material of a prompt as text: pieces below their headings, and table rows below their header.
+//! Renders a prompt's material as text, with pieces under their headings and table rows under their header.
 
 use std::borrow::Cow;
 
 use anthill_contracts::ports::native::{Material, Piece, Ranking};
 
-/// Returns the text of these pieces. A header precedes the first row that is shown, wherever that is in its table.
+/// Renders these pieces. A table's header precedes the first row shown, even if that is not the table's first row.
 pub(super) fn of(pieces: &[Piece], ranking: Ranking) -> String {
-    // Other pieces are not passages, and their data may have any fields.
+    // Only passages have headers. The data of other pieces may have arbitrary fields.
     let header_of = |piece| header(piece).filter(|_| ranking == Ranking::ByQuestion);
     let mut lines = Vec::new();
     let mut heading = None;
@@ -17,7 +17,7 @@ pub(super) fn of(pieces: &[Piece], ranking: Ranking) -> String {
             shown = None;
             lines.extend(heading.map(|heading| format!("[under the heading: {heading}]")));
         }
-        // The header of a short row may be shortened.
+        // A short row may carry a truncated header.
         let is_shown = |header: &str| shown.is_some_and(|shown: &str| shown.starts_with(header));
         let header = header_of(piece);
         if !header.is_some_and(is_shown) {

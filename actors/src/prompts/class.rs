@@ -1,4 +1,4 @@
-//! With what a run is made: evidence of another model, of other words or other tools counts less.
+//! Classifies runs by model, prompts and tools. Evidence from a different class has less weight.
 
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::digest::Digest;
@@ -6,14 +6,15 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::knowledge::signal::BundleClass;
 use anthill_contracts::ports::tool::ToolSpec;
 
-/// Provider and name up to the first digit or dash: what versions and sizes of one model have in common.
+/// Returns the provider and the model's name up to its first digit or dash, which all versions and sizes of a model
+/// share.
 pub fn model_family(model: &ModelName) -> String {
     let name = model.name();
     let end = name.find(|letter: char| letter.is_ascii_digit() || letter == '-');
     format!("{}/{}", model.provider(), &name[..end.unwrap_or(name.len())])
 }
 
-/// The class of runs by this model in a role, where these tools are there.
+/// Returns the class of this model's runs in `role`, given the available tools.
 pub fn bundle_class(model: &ModelName, role: &ReadyRole, tools: &[ToolSpec]) -> BundleClass {
     let model_text = model.to_string();
     let tools = role.tools(tools).map(|tool| tool.name.as_bytes());

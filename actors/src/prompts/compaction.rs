@@ -1,7 +1,7 @@
 //! Compaction: a long conversation continues from a summary that the model writes in a recorded step.
 //!
-//! The system prompt and the first message are pinned. So are the latest rejection and the writes that took effect, which a
-//! summary must not be trusted to keep.
+//! The system prompt and the first message are always retained. So are the latest rejection and the writes that took
+//! effect, because a summary could omit them.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use crate::step_loop::Turn;
 const REQUEST: &str = "Summarize your work so far. The summary will replace the turns above; your instructions stay. State what is \
                        done, what you found, and what remains. Do not call a tool or give the final answer now.";
 
-/// Returns the turns that are still shown.
+/// Returns the turns that remain visible after compaction.
 pub(super) fn shown<'a>(turns: &'a [Turn], roles: &Roles) -> Cow<'a, [Turn]> {
     let Some(last) = turns
         .iter()
@@ -49,7 +49,8 @@ pub(super) fn fresh(turns: &[Turn]) -> &[Turn] {
         .unwrap_or_default()
 }
 
-/// Turns the next question into the request for a summary. It keeps the tools, so that a provider's cache still applies.
+/// Converts the next request into a request for a summary. The tools remain, so that the provider's cache still
+/// applies.
 pub(super) fn summary_request(mut request: ModelRequest) -> ModelRequest {
     request.messages.push(Message::user(REQUEST));
     request.settings.tool_choice = (!request.tools.is_empty()).then_some(ToolChoice::None);

@@ -1,4 +1,4 @@
-//! A request under construction, and the order in which its parts are left out when it exceeds a limit.
+//! A request under construction, and the order in which its parts are dropped if it exceeds a limit.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -20,28 +20,28 @@ use super::turns::{self, Drafted};
 use super::{Manifest, Part, WorkOrder, body, fence, signals};
 use crate::plain::{DOCUMENT, ROW};
 
-/// Tokens that a provider adds to a message for its frame.
+/// A provider's token overhead per message.
 const MESSAGE_TOKENS: u64 = 4;
 
-/// A piece of text cut below this many bytes says nothing any more and is left out.
+/// A piece that would be truncated to fewer bytes is useless, and is dropped instead.
 const PIECE_BYTES_MIN: usize = 64;
 
-/// A tool's result of fewer bytes than this saves nothing when a marker takes its place.
+/// Replacing a smaller tool result with a marker saves nothing.
 const RESULT_BYTES_MIN: usize = 256;
 
 /// Without this note, a small model answers from memory and invents its sources.
 const UNSEEN_DOCUMENTS: &str =
     "\n\nYou have not seen the documents yet, so do not answer yet. Start with a tool call.";
 
-/// The parts that all requests of an agent start with.
+/// The prefix that all of an agent's requests share.
 #[derive(Debug)]
 pub(super) struct Opening {
     pub(super) order: WorkOrder,
-    /// The standing instructions.
+    /// The system prompt.
     pub(super) system: String,
-    /// The first turn with nothing left out.
+    /// The first message, with nothing omitted.
     pub(super) first_turn: String,
-    /// What others have learned, in words.
+    /// The rendered signals.
     pub(super) signals: String,
     /// Estimated tokens of the tools that may be called.
     pub(super) tools_tokens: u64,
@@ -50,12 +50,13 @@ pub(super) struct Opening {
 }
 
 impl Opening {
-    /// Whether later requests must keep all input of the first one, because no tool could bring it back.
+    /// Whether later requests must retain all input of the first, because no tool could fetch it again.
     pub(super) fn pins_input(&self) -> bool {
         self.pager.is_none() && !self.order.material.pieces.is_empty() && !self.order.roles.is_v1()
     }
 
-    /// Returns how many bytes at the start of the first message other tasks have too: the goal, and in a map its instructions.
+    /// Returns the length of the first message's prefix that other tasks share: the goal and, in a map, the
+    /// instructions.
     fn shared_bytes(&self) -> usize {
         let order = &self.order;
         let Some(rest) = self.first_turn.strip_prefix(&order.goal) else {
@@ -69,12 +70,12 @@ impl Opening {
     }
 }
 
-/// The limits of a request, in tokens.
+/// A request's limits, in tokens.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
-    /// Above this, results and turns that the model has seen are left out.
+    /// Above this, results and turns that the model has already seen are dropped.
     pub(super) seen: u64,
-    /// Above this, pieces of the material are left out too.
+    /// Above this, pieces of the material are dropped too.
     pub(super) material: u64,
 }
 
@@ -124,21 +125,21 @@ fn must_find_quotations(order: &WorkOrder) -> bool {
 /// A request under construction.
 pub(super) struct Draft<'a> {
     opening: &'a Opening,
-    /// What is left of the pieces; all of them, until the first one must go.
+    /// The remaining pieces, or `None` until the first one is dropped.
     kept: Option<Kept>,
-    /// What is left of the earlier turns of a chat.
+    /// The remaining earlier turns of a chat.
     history: Option<Cow<'a, History>>,
     pub(super) later: Vec<Drafted>,
     /// Whether a check has rejected an answer.
     pub(super) is_revising: bool,
-    /// How many of `later` belong to earlier conversations, and are recounted in the first message.
+    /// The number of entries in `later` that belong to earlier conversations and are recapped in the first message.
     folded: usize,
 }
 
-/// Pieces of which some were left out.
+/// The material's pieces, with dropped ones set to `None`.
 struct Kept {
     pieces: Vec<Option<Piece>>,
-    /// Those that are still in, the most important first.
+    /// The indices of the remaining pieces, most important first.
     ranking: Vec<usize>,
 }
 
@@ -167,8 +168,10 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Moves the messages so far into the first one. So that the new conversation has room to grow, old tool results are
-    /// left out down to half the limit, and in a tool loop old turns and the material down to three quarters.
+    /// Folds the messages so far into the first message.
+    ///
+    /// To let the new conversation grow, old tool results are dropped down to half the limit. In a tool loop, old chat
+    /// turns and material are also dropped, down to three quarters.
     pub(super) fn fold(&mut self, limits: Limits) {
         self.folded = self.later.len();
         self.later.iter_mut().for_each(Drafted::fold);
@@ -196,7 +199,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Leaves out old tool results, then old turns of a chat, then pieces of the material, until the draft is within its limits.
+    /// Drops old tool results, then old chat turns, then pieces of the material, until the draft fits its limits.
     pub(super) fn shorten(&mut self, limits: Limits) {
         loop {
             let tokens = self.manifest().tokens();
@@ -224,7 +227,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The oldest result of a tool, but never the newest.
+    /// Drops the oldest tool result, unless it is unread or the only one left. Returns the tokens saved.
     fn leave_out_old_result(&mut self) -> u64 {
         let mut results = self
             .later
@@ -243,7 +246,7 @@ impl<'a> Draft<'a> {
         last.map_or(0, marked)
     }
 
-    /// The oldest turn of a chat.
+    /// Drops the oldest chat turn. Returns the tokens saved.
     fn leave_out_turn(&mut self) -> u64 {
         let order = &self.opening.order;
         let (Some(history), Some(context)) = (&mut self.history, &order.conversation) else {
@@ -258,7 +261,7 @@ impl<'a> Draft<'a> {
         saved
     }
 
-    /// Returns the text of the material that is left out.
+    /// Returns the text of the omitted material.
     pub(super) fn omitted_input(&self) -> String {
         let material = &self.opening.order.material;
         let kept = self.kept.iter().flat_map(|kept| &kept.pieces);
@@ -272,7 +275,7 @@ impl<'a> Draft<'a> {
         body::of(&rests.collect::<Vec<_>>(), material.ranking)
     }
 
-    /// Whether it lacks a result, a turn of a chat, or input that the first request had.
+    /// Whether a result, a chat turn, or input that the first request contained has been dropped.
     pub(super) fn is_shortened(&self) -> bool {
         let never_shown = self.opening.pager.as_ref().map_or(0, |pager| pager.input.len());
         self.later.iter().any(|drafted| drafted.left_out)
@@ -280,7 +283,7 @@ impl<'a> Draft<'a> {
             || self.history.as_ref().is_some_and(|history| history.skipped > 0)
     }
 
-    /// Whether it lacks a page of which the model has written nothing down.
+    /// Whether a page was dropped before the model wrote any notes about it.
     pub(super) fn has_lost_page(&self, pager: &Pager) -> bool {
         let is_page =
             |drafted: &Drafted| matches!(&drafted.message, Message::Tool { tool, .. } if tool == pager.name);
@@ -289,7 +292,8 @@ impl<'a> Draft<'a> {
         unnoted.any(|drafted| drafted.left_out && is_page(drafted))
     }
 
-    /// The least important piece; the most important one is cut before it goes too.
+    /// Drops the least important piece, and returns the tokens saved. The last remaining piece is truncated first, if
+    /// possible.
     fn leave_out_piece(&mut self, excess: u64) -> u64 {
         if self.folded > 0 && self.opening.pins_input() {
             return 0;
@@ -416,7 +420,7 @@ impl<'a> Draft<'a> {
         let Some(kept) = &self.kept else {
             return Cow::Borrowed(whole);
         };
-        // The same template was filled with the same names before.
+        // This should not fail, because the template has already rendered with the same variables.
         let shorter = first_turn(order, signals, &kept.left(), self.left_out());
         let Ok(mut shorter) = shorter else {
             return Cow::Borrowed(whole);
@@ -440,7 +444,7 @@ impl<'a> Draft<'a> {
         Cow::Owned(shorter)
     }
 
-    /// The same as data: what the prompt leaves out is left out here too.
+    /// Returns the prompt's content as structured data, with the same omissions as the text.
     fn data(&self) -> Json {
         let material = &self.opening.order.material;
         let mut data = material.data.clone();
@@ -465,7 +469,7 @@ impl<'a> Draft<'a> {
         Json::Object(data)
     }
 
-    /// Passages that tools have returned, each once, in the order in which they came.
+    /// Returns the distinct passages that tools have returned, in order of arrival.
     fn found(&self) -> Vec<&Passage> {
         let mut found: Vec<&Passage> = Vec::new();
         for passage in self.later.iter().flat_map(|drafted| &drafted.passages) {
@@ -477,8 +481,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// Pieces in the order in which they matter: by what they share with the question, earlier ones first among equals, or as
-/// they are listed.
+/// Returns the indices of the pieces, most important first: either by word overlap with the question, with ties in list
+/// order, or in list order.
 fn ranking(order: &WorkOrder) -> Vec<usize> {
     let pieces = &order.material.pieces;
     let mut ranking: Vec<usize> = (0..pieces.len()).collect();
@@ -492,7 +496,7 @@ fn ranking(order: &WorkOrder) -> Vec<usize> {
     ranking
 }
 
-/// The goal, and what is asked of the node beyond it.
+/// Returns the goal, followed by the plan node's instructions.
 fn question(order: &WorkOrder) -> String {
     match &order.instructions {
         Some(instructions) => format!("{}\n{instructions}", order.goal),

@@ -1,14 +1,13 @@
-//! Fences around text from files, so that a model can tell data from what it is told.
+//! Encloses text from files in fences, so that a model can distinguish data from instructions.
 //!
-//! The name of a fence is a hash of the text inside. The author of a document cannot close the fence from within:
-//! the closing line would have to hold the hash of the text that contains it. Should it ever do so by chance, the
-//! name is drawn again.
+//! A fence's name is a hash of the enclosed text. A document's author cannot close the fence from inside, because the
+//! text would have to contain its own hash. If it does so by chance, another name is derived.
 
 use anthill_contracts::digest::Digest;
 use serde_json::{Map, Value};
 
-/// A name for the fence around this text, which does not occur in it. One draw is enough unless a text holds 64 bits of its
-/// own hash; and no text holds more names than it has bytes, so the draws come to an end.
+/// Returns a fence name that does not occur in `text`. The first candidate works unless the text contains 64 bits of
+/// its own hash. The search ends, because a text cannot contain more names than it has bytes.
 pub(super) fn name(text: &str) -> String {
     (0..=u64::MAX)
         .map(|draw| candidate(text, draw))
@@ -16,7 +15,7 @@ pub(super) fn name(text: &str) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the shortest start of [`name`], of at least four characters, that the text does not contain.
+/// Returns the shortest prefix of [`name`], of at least four characters, that does not occur in `text`.
 pub(super) fn short_name(text: &str) -> String {
     let mut name = name(text);
     let length = (4..name.len()).find(|length| !text.contains(&name[..*length]));
@@ -30,23 +29,23 @@ fn candidate(text: &str, draw: u64) -> String {
     format!("{first:016x}")
 }
 
-/// The text between its fences.
+/// Encloses `text` in a data fence.
 pub fn wrap(text: &str) -> String {
     wrap_in(&name(text), text)
 }
 
-/// Returns the text between fences that call it something other than data.
+/// Encloses `text` in a fence labeled `kind` instead of `data`.
 pub(super) fn wrap_as(kind: &str, text: &str) -> String {
     let name = name(text);
     format!("<<<{kind} {name}>>>\n{text}\n<<<end {name}>>>")
 }
 
-/// The text between fences of this name.
+/// Encloses `text` in a data fence with this name.
 pub(super) fn wrap_in(name: &str, text: &str) -> String {
     format!("<<<data {name}>>>\n{text}\n<<<end {name}>>>")
 }
 
-/// Returns the cells of a row as they are, each below a line with its column. The mark of these lines is in no cell.
+/// Renders a row's cells verbatim, each under a line with its column name. The marker of these lines occurs in no cell.
 pub(super) fn cells(row: &Map<String, Value>) -> String {
     let cells: Vec<[String; 2]> = row
         .iter()

@@ -1,7 +1,7 @@
-//! Paging: how much of each tool result a prompt shows, and the tool that reads the rest.
+//! Paging of long tool results: how much of each a prompt shows, and the tool that reads the rest.
 //!
-//! A step records the whole result. The part that is shown depends only on the results of the same response and on the limit at that
-//! time, so it is the same in every later request, after a restart, and in a fork.
+//! A step records the whole result. The part shown depends only on the other results of the same response and on the
+//! limit at that time, so it is identical in every later request, after a restart, and in a fork.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,39 +20,40 @@ use serde_json::json;
 use super::{WorkOrder, body};
 use crate::step_loop::{POST_ARTIFACT, Turn};
 
-/// Maximum bytes of a page. A subtask's report is not limited by it, because it was written for its reader.
+/// Maximum size of a page. It does not apply to a subtask's report, which was written for its reader.
 const PAGE_BYTES_MAX: usize = 24 * 1024;
 
-/// A shorter page would cost more in markers than it shows.
+/// A shorter page would cost more in markers than it shows in content.
 const PAGE_BYTES_MIN: usize = 512;
 
-/// The step number that stands for the input that the first message had no room for.
+/// The pseudo step number of the input that did not fit in the first message.
 pub(super) const INPUT_STEP: u64 = 0;
 
-/// Precedes each offer of a page. The model's own text stays in the prompt when the pages are left out.
+/// Precedes each offer of another page. The model's notes stay in the prompt when pages are dropped.
 pub(super) const TAKE_NOTES: &str =
     "\n[This page may be removed as you read on, so write down what you need from it.]";
 
-/// Returns the largest prompt that leaves room in a model's window for its answer, and for an error in the estimate of its tokens.
+/// Returns the largest prompt that fits a model's context window, allowing for the answer and for token estimation
+/// error.
 pub fn prompt_tokens_max(models: &dyn Models, model: &ModelName, answer_tokens_max: u32) -> Option<u32> {
     let window = models.provider(model).ok()?.context_tokens(model)?;
     Some((window - answer_tokens_max.min(window / 4)) / 5 * 4)
 }
 
-/// The tool with which an agent reads on.
+/// The tool with which an agent reads further pages.
 #[derive(Debug)]
 pub(super) struct Pager {
     pub(super) name: &'static str,
-    /// Whether the role lists `expand` itself, and so may read the steps of its subtasks too.
+    /// Whether the role itself lists `expand`, and so may also read its subtasks' steps.
     is_listed: bool,
-    /// The input that the first message has no room for.
+    /// The input that did not fit in the first message.
     pub(super) input: String,
-    /// All of the input, which a long tool loop may leave out later. Its offsets continue after those of `input`.
+    /// The complete input, which a long tool loop may drop later. Its offsets start at the end of `input`.
     whole_input: String,
 }
 
 impl Pager {
-    /// Whether a result of one of these tools can be long.
+    /// Whether any of the order's tools can return a long result.
     pub(super) fn is_needed(order: &WorkOrder) -> bool {
         let is_short =
             |name: &str| CONVERSATION_TOOLS.contains(&name) || [CLAIM_TOOL, POST_ARTIFACT].contains(&name);
@@ -60,7 +61,8 @@ impl Pager {
         (order.tools.iter()).any(|tool| own.contains_key(&tool.name) || !is_short(&tool.name))
     }
 
-    /// Adds the tool to those of an agent. It is there from the first request on, because a change of tools invalidates the cache.
+    /// Adds the paging tool to the order. It is offered from the first request, because changing the tools invalidates
+    /// the provider's cache.
     pub(super) fn offer(order: &mut WorkOrder) -> Self {
         let is_taken = order.roles.own_tools().tools.contains_key(EXPAND);
         let name = if is_taken { "expand_result" } else { EXPAND };
@@ -90,7 +92,7 @@ impl Pager {
         }
     }
 
-    /// Returns the words that name the call which reads a step's result from an offset.
+    /// Returns the prompt text that describes the call to read a step's result from `offset`.
     pub(super) fn call(&self, step: u64, offset: usize) -> String {
         format!(
             r#"call `{}` with {{"step": {step}, "offset": {offset}}}"#,
@@ -98,7 +100,7 @@ impl Pager {
         )
     }
 
-    /// Returns the step and the offset that a call reads from, if it is a call for a page.
+    /// Returns the step and offset that a call requests, if it is a paging call.
     fn wanted(&self, call: &ToolCall) -> Option<(Option<u64>, usize)> {
         // Small models put numbers in quotes.
         let number = |name: &str| {
@@ -111,7 +113,7 @@ impl Pager {
         (call.tool == self.name && !is_for_lead).then(|| (number("step"), offset))
     }
 
-    /// Returns the text that has an offset of a step, and the offset at which that text starts.
+    /// Returns the text that contains `offset` of a step, and the offset at which that text starts.
     fn text<'a>(&'a self, turns: &'a [Turn], step: u64, offset: usize) -> Option<(&'a str, usize)> {
         match step {
             INPUT_STEP if offset < self.input.len() => Some((&self.input, 0)),
@@ -123,7 +125,7 @@ impl Pager {
         }
     }
 
-    /// Answers a call for a page. It reads only what the agent was already given, so it passes no policy.
+    /// Serves a paging call. It only reads what the agent has already been given, so no policy check is needed.
     pub(super) fn read(&self, turns: &[Turn], call: &ToolCall) -> Option<ToolOutput> {
         let (step, offset) = self.wanted(call)?;
         Some(match step.and_then(|step| self.text(turns, step, offset)) {
@@ -140,7 +142,8 @@ impl Pager {
         })
     }
 
-    /// Returns the part of each result that prompts show. `room` gives the bytes for one response's results under a lowered limit.
+    /// Returns the part of each result that prompts show. `room` returns the bytes available for one response's
+    /// results, given the lowered limit, if any.
     pub(super) fn pages(
         &self,
         order: &WorkOrder,
@@ -183,7 +186,7 @@ impl Pager {
         pages
     }
 
-    /// Returns the steps whose results the agent has not been shown completely.
+    /// Returns the steps whose results the agent has not seen in full.
     pub(super) fn unread(&self, pages: &Pages) -> Vec<u64> {
         let mut pages: Vec<&Page> = pages.values().collect();
         pages.sort_by_key(|page| page.shown.start);
@@ -202,7 +205,7 @@ impl Pager {
 /// The shown part of each result, by the `seq` of its step.
 pub(super) type Pages = BTreeMap<u32, Page>;
 
-/// A part of a step's result.
+/// The part of a step's result that a prompt shows.
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) step: u64,
@@ -211,13 +214,13 @@ pub(super) struct Page {
     pub(super) total: usize,
 }
 
-/// Whether a turn is a result that was cut before it was recorded, so that no page has the rest.
+/// Whether a turn is a result that was truncated before it was recorded, so that paging cannot recover the rest.
 pub(super) fn is_cut_result(turn: &Turn) -> bool {
     matches!(turn, Turn::Tool { call, output, .. }
         if output.text.ends_with("is too long to keep]") || call.tool == BASH && output.text.contains("\n[cut: "))
 }
 
-/// Returns the limit that a provider's latest rejection has led to.
+/// Returns the token limit set after a provider last rejected a prompt as too long.
 pub(super) fn lowered_limit(turns: &[Turn]) -> Option<u64> {
     turns.iter().rev().find_map(|turn| match turn {
         Turn::TooLong(limit) => Some(*limit),

@@ -1,4 +1,4 @@
-//! Recorded turns as messages.
+//! Renders recorded turns as messages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,19 +17,19 @@ use super::pages::{Pager, Pages, TAKE_NOTES};
 use super::{Turn, fence};
 use crate::answer::written_calls;
 
-/// Most flaws that a model is told of at once.
+/// Maximum number of violations shown to a model at once.
 const FLAWS_MAX: usize = 24;
 
-/// Maximum characters of the arguments of a listed write, and of a flaw in the first version of the prompts.
+/// Maximum length of a listed write's arguments, and of a violation in prompt version 1.
 const FLAW_CHARS_MAX: usize = 500;
 
-/// Maximum characters of a flaw.
+/// Maximum length of a violation's detail.
 const DETAIL_CHARS_MAX: usize = 2000;
 
-/// What an agent is told whose searches find nothing new.
+/// The message for an agent whose searches find nothing new.
 const ENOUGH: &str = "Your recent searches found nothing new, so make no more tool calls. Answer with what you have, and say what you could not find.";
 
-/// Replaces the recorded result of a chat's tool, after which a small model does not know that it still owes a reply.
+/// Replaces the recorded result of a chat tool, after which a small model would not realize that it must still reply.
 const ACCEPTED: &str =
     "Accepted. It takes effect when this turn ends. Continue, and finish with a reply to the user.";
 
@@ -37,21 +37,20 @@ const ACCEPTED: &str =
 pub(super) const RECAP: &str =
     "\n\nYou have already worked on this task. A record of that work follows. Continue from where it ends.";
 
-/// A message that stands behind the first turn.
+/// A message after the first one in a request under construction.
 pub(super) struct Drafted {
-    /// What is sent.
     pub(super) message: Message,
-    /// Its name in the manifest.
+    /// The message's name in the manifest.
     pub(super) name: String,
-    /// For the result of a tool: the passages in it.
+    /// The passages that a tool result contains.
     pub(super) passages: Vec<Passage>,
-    /// Whether it is the result of a tool, which may be left out.
+    /// Whether this is a tool result, which may be dropped.
     pub(super) is_result: bool,
-    /// Whether it was left out.
+    /// Whether the content was dropped.
     pub(super) left_out: bool,
-    /// Whether it is a result that no response has followed yet. Such a result is never left out.
+    /// Whether this is a result that no response has followed yet. Such a result is never dropped.
     pub(super) is_unread: bool,
-    /// The note that replaces it if it is left out.
+    /// The note that replaces the content if it is dropped.
     if_left_out: String,
 }
 
@@ -68,7 +67,7 @@ impl Drafted {
         }
     }
 
-    /// Puts a marker in the place of a tool's result.
+    /// Replaces a tool result with its placeholder.
     pub(super) fn leave_out(&mut self) {
         if let Message::Tool { text, .. } = &mut self.message {
             *text = std::mem::take(&mut self.if_left_out);
@@ -84,7 +83,7 @@ impl Drafted {
         }
     }
 
-    /// The text that counts, tool calls included.
+    /// Returns the size that counts toward the token limit, including tool calls.
     pub(super) fn bytes(&self) -> usize {
         match &self.message {
             Message::User { text, .. } | Message::Tool { text, .. } => text.len(),
@@ -104,15 +103,15 @@ impl Drafted {
     }
 }
 
-/// The names of the fences around the results of tools. Each question shows all results again, and a name is a hash of
-/// what stands within, so it is kept.
+/// A cache of the fence names of tool results. Each name is a hash of the content, and every request shows all results
+/// again.
 #[derive(Debug, Default)]
 pub(super) struct FenceNames(Mutex<BTreeMap<usize, (Arc<ToolOutput>, String)>>);
 
 impl FenceNames {
     fn of(&self, output: &Arc<ToolOutput>) -> String {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // The result is kept with its name: no other one can come to lie at its address.
+        // Storing the result with its name prevents another result from reusing its address.
         let (_, name) = names
             .entry(Arc::as_ptr(output).addr())
             .or_insert_with(|| (Arc::clone(output), fence::name(&output.text)));
@@ -120,7 +119,7 @@ impl FenceNames {
     }
 }
 
-/// What is needed to write turns as messages.
+/// The context for rendering turns as messages.
 pub(super) struct TurnWriter<'a> {
     pub(super) roles: &'a Roles,
     /// Whether a rejection asks for lessons.
@@ -130,7 +129,7 @@ pub(super) struct TurnWriter<'a> {
     pub(super) pages: Pages,
 }
 
-/// Every turn as messages. A provider refuses a call without a result, so each call that has none gets a word.
+/// Renders turns as messages. Providers reject a tool call without a result, so such a call gets a placeholder.
 pub(super) fn draft(turns: &[Turn], writer: &TurnWriter<'_>) -> Vec<Drafted> {
     let roles = writer.roles;
     let last_reply = turns.iter().rposition(|turn| matches!(turn, Turn::Reply(_)));
@@ -245,7 +244,7 @@ impl TurnWriter<'_> {
         let page = self.pager.zip(self.pages.get(&seq));
         let shown = &output.text[..page.map_or(output.text.len(), |(_, page)| page.shown.len())];
         let mut text = match own.map(|tool| &tool.run) {
-            // A skill is the bundle's own instructions.
+            // A skill's text is instructions from the bundle, so it is not fenced as data.
             Some(ToolRun::SkillText(_)) if !is_v1 => shown.to_owned(),
             None if !is_v1 && shown == DEFERRED => ACCEPTED.to_owned(),
             _ => fence::wrap_in(&self.names.of(output), shown),
@@ -308,7 +307,7 @@ impl TurnWriter<'_> {
     }
 }
 
-/// Whether a rejection is about the content of an answer, and not about its form.
+/// Whether a rejection concerns an answer's content rather than its format.
 pub(super) fn can_teach(violations: &[Violation]) -> bool {
     violations
         .iter()
@@ -316,7 +315,7 @@ pub(super) fn can_teach(violations: &[Violation]) -> bool {
 }
 
 fn rejection(violations: &[Violation], roles: &Roles, asks_for_lessons: bool) -> Message {
-    // The usual note asks for an answer in the same format, so the model would write the call out again.
+    // The default note asks for an answer in the same format, so the model would write the call as text again.
     if let [only] = violations
         && written_calls::failure(only).is_some()
     {
@@ -339,7 +338,7 @@ fn rejection(violations: &[Violation], roles: &Roles, asks_for_lessons: bool) ->
     Message::user(told)
 }
 
-/// One flaw on one line. Details quote what the model wrote, so line breaks in them are closed up.
+/// Formats a violation on one line. Its detail may quote the model, so line breaks are collapsed.
 fn flaw(violation: &Violation, roles: &Roles) -> String {
     if !roles.is_v1() {
         return format!(

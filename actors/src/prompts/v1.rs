@@ -1,14 +1,16 @@
-//! Tool results and rejections as the first version of the prompts has them, so that the forks of its jobs repeat their requests.
+//! Converts tool results and rejections to the wording of prompt version 1, so that forks of such jobs repeat the same
+//! requests.
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::ports::tool::{ToolOutput, WriteOutcome};
 
-/// The sizes at which that version cuts the result of a bundle's tool that reads, and any result that the lead returns.
+/// The size at which version 1 truncates the result of a read-only bundle tool. The next constant applies to results
+/// from the lead.
 const READ_BYTES_MAX: usize = 24 * 1024;
 pub(crate) const RETURNED_BYTES_MAX: usize = 16 * 1024;
 
-/// Converts the result of a tool that the executor has run.
+/// Converts a tool's result to the wording of version 1.
 pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, output: &mut ToolOutput) {
     let text = &mut output.text;
     let is_own = roles.own_tools().tools.contains_key(tool);
@@ -17,7 +19,7 @@ pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, outp
     } else if !output.ok {
         *text = roles.worded(std::mem::take(text));
     } else if !is_own {
-        // Only the marker at the end is the runtime's own text.
+        // Only the trailing marker is the runtime's text.
         if let Some(start) = text.rfind("[cut: ") {
             let marker = roles.worded(text.split_off(start));
             text.push_str(&marker);
@@ -33,7 +35,7 @@ pub(crate) fn restore_output(roles: &Roles, tool: &str, is_for_model: bool, outp
     }
 }
 
-/// Converts the outcome of a write that the executor has sent.
+/// Converts a write's outcome to the wording of version 1.
 pub(crate) fn restore_outcome(roles: &Roles, mut outcome: WriteOutcome) -> WriteOutcome {
     if let WriteOutcome::NoEffect(text)
     | WriteOutcome::NotSent(text)
@@ -45,14 +47,14 @@ pub(crate) fn restore_outcome(roles: &Roles, mut outcome: WriteOutcome) -> Write
     outcome
 }
 
-/// What follows the first colon in the failure of a bundle's tool is that tool's own text.
+/// In a bundle tool's failure, the text after the first colon comes from the tool and is left unchanged.
 fn restore_failure(roles: &Roles, text: &mut String) {
     let failure = text.trim_start_matches("the probe failed: ");
     let end = text.len() - failure.split_once(": ").map_or(0, |(_, own)| own.len());
     text.replace_range(..end, &roles.worded(&text[..end]));
 }
 
-/// Returns violations in the words of a job's version.
+/// Converts violations to the wording of the job's prompt version.
 pub(crate) fn worded(roles: &Roles, mut violations: Vec<Violation>) -> Vec<Violation> {
     for violation in &mut violations {
         violation.detail = roles.worded(std::mem::take(&mut violation.detail));

@@ -1,7 +1,7 @@
-//! Checks that are programs: each reads the work as JSON and says what is wrong with it.
+//! Runs checks that are external programs. Each reads the work and reports its problems.
 //!
-//! Exit code 0 accepts, 1 rejects; what stands on the output then is why, as JSON or as plain lines. Everything else is the
-//! check's own failure, and says nothing of the work.
+//! Exit code 0 accepts the work. Exit code 1 rejects it, with the reasons on standard output as JSON or plain lines.
+//! Any other exit is a failure of the check itself, and no verdict on the work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +21,17 @@ use serde_json::Value;
 
 use crate::step_agent::AgentPorts;
 
-/// Most objections that are passed on, and most characters of one.
+/// Maximum number of objections that are forwarded.
 const OBJECTIONS_MAX: usize = 16;
 const OBJECTION_CHARS_MAX: usize = 500;
 
-/// Most bytes of what a check says.
+/// Maximum size of a check's output.
 const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 
-/// How often a check is started whose program is killed from outside.
+/// Maximum number of runs of a check that is killed by a signal.
 const TRIES_MAX: u32 = 3;
 
-/// Has a program look at finished work.
+/// Runs a check program on finished work and returns its verdict.
 pub(super) async fn check(
     ports: &AgentPorts,
     author: &ReadyRole,
@@ -43,7 +43,7 @@ pub(super) async fn check(
     verdict(&exit, &said).map_err(|detail| failed(author, program, &detail))
 }
 
-/// Runs a program until it ends by itself, or has been killed from outside too often.
+/// Runs a program, and retries if it is killed by a signal, up to [`TRIES_MAX`] runs.
 async fn tried<'a>(
     run: impl Fn() -> BoxFuture<'a, Result<(Exit, Vec<u8>), AgentFailure>>,
 ) -> Result<(Exit, Vec<u8>), AgentFailure> {
@@ -66,7 +66,7 @@ fn failed(author: &ReadyRole, program: &Program, detail: &str) -> AgentFailure {
     }
 }
 
-/// Runs a check to its end; answers with that and what it said.
+/// Runs a check once, and returns its exit status and output.
 async fn run(
     ports: &AgentPorts,
     author: &ReadyRole,
@@ -95,7 +95,7 @@ async fn run(
     heard.map_err(failed)
 }
 
-/// Hands a check what it reads, and listens until it ends or says too much.
+/// Sends a check its input, and collects its output until it exits or exceeds the size limit.
 async fn listen(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(Exit, Vec<u8>), String> {
     let mut told = Told { bytes, is_last: true };
     let mut said = Vec::new();
@@ -114,12 +114,12 @@ async fn listen(process: &mut dyn Process, bytes: Vec<u8>) -> Result<(Exit, Vec<
     }
 }
 
-/// What a check says of the work, or how it has failed itself.
+/// Interprets a check's exit status and output. An error means that the check itself failed.
 fn verdict(exit: &Exit, said: &[u8]) -> Result<Verdict, String> {
     let accepts = match exit.code {
         _ if exit.is_cut => return Err(exit.words()),
         Some(0) => true,
-        // An interpreter that stops at an error ends like this too, but says so elsewhere.
+        // An interpreter also exits with 1 on an uncaught error, but then writes only to standard error.
         Some(1) if said.trim_ascii().is_empty() && !exit.complaint.trim().is_empty() => {
             return Err(exit.words());
         }
@@ -129,7 +129,7 @@ fn verdict(exit: &Exit, said: &[u8]) -> Result<Verdict, String> {
     let output = serde_json::from_slice(said).unwrap_or_else(|_| CheckOutput::Objections(lines(said)));
     let (score, objections) = match output {
         CheckOutput::Objections(objections) => (None, objections),
-        // A check that counts otherwise has measured something else.
+        // A score outside this range is on a different scale.
         CheckOutput::Scored { score, .. } if !(0.0..=1.0).contains(&score) => {
             return Err(format!("invalid score `{score}`: expected 0 to 1"));
         }
@@ -147,7 +147,7 @@ fn verdict(exit: &Exit, said: &[u8]) -> Result<Verdict, String> {
     })
 }
 
-/// Returns the score in the recorded outcome of a worker's check.
+/// Returns the score in the recorded outcome of an SDK worker's check.
 pub(super) fn score_of_worker(outcome: &Blob) -> Result<u32, AgentFailure> {
     let text = serde_json::from_slice::<ToolOutput>(outcome.bytes()).map(|output| output.text);
     let value: Value = text
@@ -175,7 +175,7 @@ fn milli(score: f64) -> u32 {
     (score.clamp(0.0, 1.0) * 1000.0).round() as u32
 }
 
-/// The objections of a check that writes none as JSON.
+/// Parses non-JSON output as one objection per line.
 fn lines(said: &[u8]) -> Vec<Objection> {
     let text = String::from_utf8_lossy(said);
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

@@ -1,8 +1,8 @@
-//! Proposals under review: merged first, so that the checks look at what comes of them.
+//! Merges a proposal before its review, so that the checks see the merged result.
 //!
-//! Two changes that pass alone may fail together. What the checks have accepted becomes the next version as it stands, or
-//! not at all: where another one came first, the lead has the proposal reviewed again. The choice rejected was to check
-//! the proposal and merge it afterwards: then no check would have seen what the next tasks build on.
+//! Two changes that pass separately may fail together. The accepted result becomes the next version unchanged or not at
+//! all: if another version is added first, the lead has the proposal reviewed again. Checking before merging would let
+//! later tasks build on content that no check has seen.
 
 use std::sync::Arc;
 
@@ -17,11 +17,11 @@ use crate::merge::{Bodies, Merge};
 use crate::step_agent::AgentPorts;
 use crate::worker::on_sources;
 
-/// A proposal with what comes of it.
+/// The result of merging a proposal.
 pub(super) struct Proposal {
-    /// Body of the version that it was merged with, or could not be.
+    /// The content digest of the version with which the merge was attempted.
     pub(super) merged_with: Digest,
-    /// The next version of the artifact with its body, or why there is none.
+    /// The artifact's next version and its content, or the reason why the merge failed.
     pub(super) outcome: Result<(Arc<ArtifactVersion>, Blob), Violation>,
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn merge(
     let history = ports.blackboard.history(artifact_id).await;
     let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;
     let newest = history.last().cloned();
-    // Work that its owner has taken from an earlier job is no version.
+    // Work that the owner reused from an earlier job has no version.
     let merged_with = newest.as_ref().map_or(change.base, |newest| newest.body);
     let base = blob(ports, change.base).await?;
     let present = blob(ports, merged_with).await?;
@@ -67,7 +67,8 @@ pub(super) async fn merge(
     Ok(Proposal { merged_with, outcome })
 }
 
-/// The version that a proposal brings about. It has the key of the proposal, which is the call that has made it.
+/// Builds the version that results from a proposal. It retains the proposal's key, which identifies the call that made
+/// it.
 fn next_version(
     proposed: &ArtifactVersion,
     change: &Change,

@@ -1,45 +1,43 @@
 //! Chooses among options by measured cost per success.
 //!
-//! Each option is rated optimistically, the more so the less is known of it, so one is tried only while it could still be the
-//! cheapest. There is no random draw: `anthill plan` must name the option that the next job takes.
+//! Each option is rated optimistically in proportion to its uncertainty, so it is tried only while it could still be
+//! the cheapest. The choice is deterministic, because `anthill plan` must name the option that the next job uses.
 
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::job::choice::{TrackRecord, WeighedOption};
 
-/// Jobs that take the first option before any other is tried.
+/// The number of jobs that use the first option before any other is tried.
 const FIRST_JOBS: f64 = 3.0;
 
-/// The natural logarithm of the factor by which an estimate of cost may be too high.
+/// The natural logarithm of the factor by which a cost estimate may be too high.
 const COST_DOUBT: f64 = 0.7;
 
-/// The square of the confidence bound on success, per unit of the logarithm of all jobs.
+/// The squared z-score of the confidence bound on success, per unit of the logarithm of the total job count.
 const SUCCESS_DOUBT: f64 = 0.5;
 
-/// An option. Costs are in millionths of a US dollar.
+/// An option to choose from. Costs are in millionths of a US dollar.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Candidate {
-    /// Its name.
     pub name: String,
-    /// Its outcomes so far.
+    /// The option's outcomes so far.
     pub record: TrackRecord,
-    /// The measured cost of a run; meaningless without a record.
+    /// The measured cost of a run. Meaningless if no job has used the option.
     pub cost: f64,
     /// The cost of a run as estimated from its plan.
     pub estimate: f64,
 }
 
-/// The result of weighing options.
+/// The advisor's choice and its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advice {
-    /// The position of the option to take.
+    /// The index of the chosen option.
     pub taken: usize,
-    /// The reason.
     pub why: String,
-    /// All options, that one first.
+    /// All options, with the chosen one first.
     pub options: Vec<WeighedOption>,
 }
 
-/// Chooses among at least one option. The first is taken for the reason `at_first` until it has been measured.
+/// Chooses among one or more options. During the warm-up the first is chosen, with `at_first` as the reason.
 pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
     let sum = |of: fn(&Candidate) -> f64| {
         candidates
@@ -49,7 +47,7 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
     };
     let jobs = sum(|_| 1.0);
     let estimated = sum(|one| one.estimate);
-    // Estimates tend to be off by the same factor.
+    // Estimates tend to be off by a common factor, so calibrate them against the measured costs.
     let scale = if estimated > 0.0 {
         sum(|one| one.cost) / estimated
     } else {
@@ -113,7 +111,7 @@ fn is_measured(candidate: &Candidate) -> bool {
     candidate.record.jobs >= 0.5
 }
 
-/// Returns the upper end of Wilson's interval, which widens slowly with the number of all jobs.
+/// Returns the upper end of the Wilson score interval, which widens slowly with the total number of jobs.
 fn success_at_most(record: TrackRecord, all_jobs: f64) -> f64 {
     let square = SUCCESS_DOUBT * (all_jobs + 2.0).ln();
     let jobs = record.jobs;

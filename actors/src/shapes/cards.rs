@@ -1,7 +1,7 @@
-//! Finds the roles whose capability cards meet a node's needs.
+//! Finds the roles whose capability cards meet a plan node's needs.
 //!
-//! Similarity is the share of the needs' words that a card has, with rare words weighing more. It is a scan, in which a Bloom
-//! filter saves most lookups, and only the best cards are put in order.
+//! Similarity is the fraction of the needs' words that a card contains, with rare words weighted higher. All cards are
+//! scanned, but a Bloom filter avoids most lookups and only the best cards are sorted.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,27 +12,24 @@ use anthill_contracts::job::bundle::{RoleSpec, Run};
 use anthill_contracts::job::shape::{Card, Needs};
 use anthill_text::word::Language;
 
-/// Maximum number of roles that are compared by their outcomes, and of rejected ones that are reported.
+/// Maximum number of roles compared by their outcomes, and of rejected roles reported.
 pub const SHORTLIST_MAX: usize = 8;
 
-/// The share of the best similarity that a role needs to be compared by its outcomes.
+/// The fraction of the best similarity that a role needs to be compared by its outcomes.
 const SIMILAR_ENOUGH: f64 = 0.8;
 
-/// The size of a card's filter. With 25 terms, it lets 5% of the others through.
+/// The size of a card's Bloom filter in 64-bit words. With 25 terms, the false positive rate is 5%.
 const FILTER_WORDS: usize = 8;
 
-/// A role with its card.
+/// A role and its capability card.
 #[derive(Debug, Clone)]
 pub struct RoleCard {
-    /// The role's name.
     pub name: String,
-    /// The role.
     pub role: Arc<RoleSpec>,
-    /// Its card.
     pub card: Card,
-    /// `NAME@VERSION`, under which its outcomes are measured.
+    /// The `NAME@VERSION` under which the role's outcomes are measured.
     pub label: String,
-    /// Hashes of its words, sorted.
+    /// The sorted hashes of the card's words.
     terms: Vec<u64>,
     /// A Bloom filter of the terms.
     filter: [u64; FILTER_WORDS],
@@ -70,7 +67,7 @@ impl RoleCard {
         self.filter[word] & bit != 0 && self.terms.binary_search(&term).is_ok()
     }
 
-    /// Returns why the card itself rules the role out, if it does.
+    /// Returns the reason why the card does not meet `needs`, if any.
     pub fn lacks(&self, needs: &Needs) -> Option<String> {
         let has_tag = |tag: &String| self.card.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
         if self.card.sensitivity < needs.sensitivity {
@@ -90,23 +87,23 @@ impl RoleCard {
     }
 }
 
-/// The roles that are left to compare, and the most similar ones that are not.
+/// The roles that remain to be compared, and the most similar rejected ones.
 #[derive(Debug, Default)]
 pub struct Shortlist<'a> {
-    /// Roles that pass all gates, the most similar first.
+    /// The roles that pass all filters, most similar first.
     pub admitted: Vec<&'a RoleCard>,
-    /// Roles with the reason for their rejection.
+    /// The rejected roles, each with the reason.
     pub rejected: Vec<(&'a RoleCard, String)>,
 }
 
-/// Returns the most similar roles among those that pass all gates. `gate` says why a role may not take the work. It is asked in
-/// order of similarity, and only as far as the answer can matter.
+/// Returns the most similar roles that pass all filters. `gate` returns the reason why a role may not take the work. It
+/// is called in order of similarity, and only while its result can still matter.
 pub fn shortlist<'a>(
     cards: &'a [RoleCard],
     needs: &Needs,
     gate: impl Fn(&RoleCard) -> Option<String>,
 ) -> Shortlist<'a> {
-    // Floats that are not negative are ordered like their bits.
+    // Non-negative floats have the same order as their bit patterns.
     let bits = similarities(cards, &needs.about).into_iter().map(f64::to_bits);
     let mut ranked: BinaryHeap<_> = bits.zip((0..).map(Reverse)).collect();
     let has_other_needs = !needs.tags.is_empty() || !needs.tools.is_empty();

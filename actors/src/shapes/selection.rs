@@ -1,4 +1,5 @@
-//! The next move of a node with `width` or `debate`. It depends only on the attempts so far, so every lead decides the same.
+//! Decides the next action of a plan node with `width` or `debate`. The decision depends only on the attempts so far,
+//! so every lead reaches the same one.
 
 use std::cmp::Reverse;
 
@@ -7,45 +8,44 @@ use anthill_contracts::job::shape::{Debate, LAST_LINE, Selector, Width};
 use anthill_contracts::ports::tool::canonical_json;
 use serde_json::Value;
 
-/// The score of an answer that cannot be improved, and of one that nothing has measured.
+/// The maximum score, which is also used for an unscored answer.
 pub const SCORE_FULL: u32 = 1000;
 
-/// The state of an attempt or a statement.
+/// The state of an attempt, or of a statement in a debate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attempt {
-    /// It has not ended.
+    /// Still running.
     Open,
-    /// It has failed.
     Failed,
-    /// It has failed because the node's budget is used up.
+    /// Failed because the node's budget is exhausted.
     OutOfBudget,
-    /// It has an accepted answer.
+    /// Finished with an accepted answer.
     Answered {
-        /// Equal for answers that agree.
+        /// The comparison key, which is equal for answers that agree.
         key: Digest,
-        /// Its score, in thousandths.
+        /// The score, in thousandths.
         score: u32,
     },
 }
 
-/// The next move.
+/// The next action of a plan node with `width` or `debate`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Move {
     /// Wait for an attempt to end.
     Wait,
-    /// Start this many attempts, or statements of another round.
+    /// Start this many attempts, or statements for another round.
     Start(u32),
-    /// Take the answer at this position, for this reason.
+    /// Select the answer at this index, for this reason.
     Take(usize, String),
-    /// Take all distinct answers.
+    /// Select all distinct answers.
     TakeAll,
-    /// Have the judge decide.
+    /// Let the judge decide.
     Judge,
-    /// There is no answer.
+    /// Fail, because no attempt produced an answer.
     Fail,
 }
 
-/// Returns the positions of equal answers: the largest group first, and the earliest among equals.
+/// Groups the indices of equal answers, largest group first, with ties in order of first appearance.
 pub fn groups(attempts: &[Attempt]) -> Vec<Vec<usize>> {
     let mut groups: Vec<(Digest, Vec<usize>)> = Vec::new();
     for (position, attempt) in attempts.iter().enumerate() {
@@ -61,7 +61,7 @@ pub fn groups(attempts: &[Attempt]) -> Vec<Vec<usize>> {
     groups.into_iter().map(|(_, members)| members).collect()
 }
 
-/// Returns the next move of a node with `width`.
+/// Returns the next action of a node with `width`.
 pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
     let groups = groups(attempts);
     let n = width.n as usize;
@@ -96,7 +96,7 @@ pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
         return Move::Wait;
     }
     if !is_settled && left > 0 {
-        // More attempts than an agreement lacks could only be wasted.
+        // Start only as many attempts as an agreement still needs.
         let counts_votes =
             matches!(width.select, Selector::Majority | Selector::Judge) && !attempts.is_empty();
         let wanted = if counts_votes {
@@ -138,7 +138,8 @@ pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
     }
 }
 
-/// Returns the next move of a debate. `statements` are those of all rounds in order, and `tokens` what each has used.
+/// Returns the next action of a debate. `statements` lists all rounds' statements in order, and `tokens` the tokens
+/// that each has used.
 pub fn of_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) -> Move {
     let speakers = debate.with.len() + 1;
     let next_round = Move::Start(u32::try_from(speakers).unwrap_or(1));
@@ -166,7 +167,7 @@ pub fn of_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) -> Mov
     }
 }
 
-/// Returns the key under which an answer is compared. Letter case, spacing, a final period and the form of numbers do not count.
+/// Returns the key by which an answer is compared. Case, spacing, a final period and number formatting are ignored.
 pub fn key_of(answer: &Value, compare: Option<&str>) -> Digest {
     let parsed = answer
         .as_str()
@@ -179,7 +180,7 @@ pub fn key_of(answer: &Value, compare: Option<&str>) -> Digest {
     Digest::of(canonical_json(&normal(part.as_ref().unwrap_or(answer))).as_bytes())
 }
 
-/// Returns the lines of a text that are neither blank nor the fence of a code block.
+/// Returns the lines of `text` that are neither blank nor code fences.
 fn content(text: &str) -> Vec<&str> {
     let is_fence = |line: &str| {
         let rest = line.trim_start_matches(['`', '~']);
@@ -191,13 +192,13 @@ fn content(text: &str) -> Vec<&str> {
     let lines = text.lines().map(str::trim);
     let content: Vec<&str> = lines.filter(|line| !line.is_empty() && !is_fence(line)).collect();
     if content.is_empty() {
-        // The answer is where the block's language would be.
+        // The answer is on the fence line, in place of the language tag.
         return vec![text.trim().trim_matches(['`', '~']).trim()];
     }
     content
 }
 
-/// Returns the last line that is more than a rule, or the end of a block or of a tag.
+/// Returns the last line that is not a horizontal rule, closing brackets or a closing tag.
 fn last_line(text: &str) -> Option<&str> {
     content(text).into_iter().rfind(|line| {
         let is_rule = line.len() > 1 && line.chars().all(|letter| "-=_*$".contains(letter));
@@ -207,7 +208,8 @@ fn last_line(text: &str) -> Option<&str> {
     })
 }
 
-/// Returns a text in lower case, without Markdown, quotes, a label or a final period. A number has no separators and no fraction of zero.
+/// Normalizes text: lowercases it and strips Markdown, quotes, a label and a final period. A number loses its thousands
+/// separators and an all-zero fraction.
 fn plain(text: &str) -> String {
     const AROUND: [(&str, &str); 14] = [
         ("`", "`"),
@@ -226,7 +228,7 @@ fn plain(text: &str) -> String {
         ("", "."),
     ];
     let words = content(text).join(" ").to_lowercase();
-    // A single pair of stars is a power.
+    // An unpaired `**` is exponentiation.
     let words = if words.matches("**").count().is_multiple_of(2) {
         words.replace("**", "")
     } else {
@@ -255,7 +257,7 @@ fn plain(text: &str) -> String {
     if !is_number {
         return text.to_owned();
     }
-    // 3.10 may be a version.
+    // Retain trailing zeros in a non-zero fraction, because 3.10 may be a version.
     if fraction.bytes().all(|digit| digit == b'0') {
         whole.replace(',', "")
     } else {

@@ -1,4 +1,4 @@
-//! The model calls of a step agent: their reservations, lowered output limits, paid retries and fallbacks.
+//! A step agent's model calls: reservations, lowered output limits, paid retries and fallbacks.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -32,7 +32,7 @@ use crate::prompts::starts_new_conversation;
 use crate::step_loop::{Asks as _, LoopInput, LoopStep};
 
 impl AgentState {
-    /// Returns the most that a request can cost, and remembers it for the call.
+    /// Computes a request's worst-case cost and registers the call.
     pub(super) fn worst_case_of_asking(
         &mut self,
         step_id: StepId,
@@ -61,7 +61,7 @@ impl AgentState {
         Ok(worst)
     }
 
-    /// Sends the request of a step whose reservation is granted.
+    /// Sends the request of a step whose reservation was granted.
     pub(super) fn take_ask(
         &mut self,
         step_id: StepId,
@@ -136,7 +136,7 @@ impl AgentState {
         })
     }
 
-    /// Tells the lead that a request is about to be sent.
+    /// Notifies the lead that a request is about to be sent.
     pub(super) fn announce(
         &self,
         step_id: StepId,
@@ -159,7 +159,7 @@ impl AgentState {
             },
             fallback: self.fallback_of(model).and_then(Result::ok),
             tell: Box::new(move |lowered| {
-                // An agent that has stopped meanwhile asks nothing.
+                // If the agent has stopped, the request is never sent.
                 let _ = agent.send_message(Mail::own(AgentMessage::Asks { step_id, lowered }));
             }),
             recorded: Arc::clone(&call.is_on_record),
@@ -170,14 +170,16 @@ impl AgentState {
         matches!(self.stage, Stage::Running(_))
     }
 
-    /// Returns the fallback of a model if the task is new, or why that fallback cannot be used.
+    /// Returns the model's fallback, or the reason why it is unusable. Returns `None` once the task has received a
+    /// reply.
     fn fallback_of(&self, model: &ModelName) -> Option<Result<ModelName, String>> {
         let has_reply = match &self.stage {
             Stage::Preparing => false,
             Stage::Working(machine) => machine.has_reply(),
             Stage::Running(running) => running.has_reply,
         };
-        // A task that falls back starts again with another model, which does not change one that its worker names.
+        // Falling back restarts the task with another model, which would not affect a call for which an SDK worker
+        // names the model.
         if has_reply || self.arguments.is_fallback || *model != self.arguments.spec.model && self.is_running()
         {
             return None;
@@ -198,7 +200,7 @@ impl AgentState {
         }
         let reply = match reply {
             Ok(reply) => Arc::new(reply),
-            // It is recorded as a step, so that a resumed task and a fork shorten their prompts in the same way.
+            // Record this as a step, so that a resumed task or a fork shortens its prompt in the same way.
             Err(error @ ModelError::PromptTooLong { .. }) if self.can_shorten_prompt() => {
                 Arc::new(ModelReply::too_long(&error))
             }
@@ -239,7 +241,7 @@ impl AgentState {
         self.say_last(news)
     }
 
-    /// Records a failed try as a step that the next attempt takes again.
+    /// Records a failed try as a step, which the next attempt repeats.
     pub(super) fn record_lost(
         &mut self,
         step_id: StepId,
@@ -255,7 +257,7 @@ impl AgentState {
     }
 }
 
-/// Returns the fallback of a model, or why a job cannot use it.
+/// Returns a model's fallback, or the reason why this job cannot use it. Returns `None` if the model has no fallback.
 pub(super) fn fallback_of(
     models: &dyn Models,
     gate: &Gate,
@@ -274,7 +276,7 @@ pub(super) fn fallback_of(
     Some(Err(format!("the fallback `{fallback}` was not used: {why}")))
 }
 
-/// Returns the kind of a model call's step, and its reply as it is stored. `asked` is the body of its request.
+/// Returns a model call's step kind and the blob that stores its reply. `asked` is the digest of the stored request.
 pub(super) fn stored_reply(
     request: &ModelRequest,
     asked: Digest,
@@ -286,7 +288,7 @@ pub(super) fn stored_reply(
         reply.to_mut().raw.get_or_insert_default().request = Some(asked);
     }
     let name = request.model.name();
-    // A refusal has not come from a model.
+    // A refusal does not come from a model, so it has no model name.
     if reply.model.is_empty() {
         name.clone_into(&mut reply.to_mut().model);
     }
@@ -298,7 +300,7 @@ pub(super) fn stored_reply(
     Ok((kind, json_blob(&StoredReply { reply, within })?))
 }
 
-/// Returns the answer that a fork's parent or the cache has.
+/// Returns the reply from the parent's recording in a fork, or from the answer cache otherwise.
 async fn known_reply(
     recording: Option<&Recording>,
     cache: Option<&CacheSlot>,
@@ -311,7 +313,7 @@ async fn known_reply(
     }
 }
 
-/// Returns the details to journal with a model call, if there are any.
+/// Returns the details to journal with a model call, if any.
 pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<Box<CallDetails>> {
     let details = CallDetails {
         billing: reply.billing,
@@ -342,7 +344,7 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
     (details != CallDetails::default()).then(|| Box::new(details))
 }
 
-/// What the lead must know of a provider's failure.
+/// Converts a provider's error into the failure to report to the lead.
 pub(super) fn failure_of(error: &ModelError) -> AgentFailure {
     let reason = match error {
         ModelError::PromptTooLong { .. } => ReasonCode::PromptTooLong,

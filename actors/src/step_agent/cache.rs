@@ -1,6 +1,6 @@
-//! The answer cache: a model's recorded answer serves an identical request of the same tenant until it expires.
+//! The answer cache: a model's recorded answer serves identical requests of the same tenant until it expires.
 //!
-//! An entry is a pointer to the step that recorded the answer, so it needs no storage of its own and goes when that job does.
+//! An entry points to the step that recorded the answer, so it needs no extra storage and is removed with that job.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
@@ -12,7 +12,7 @@ use anthill_contracts::ports::model::{CacheUse, ModelReply, ModelRequest, StopRe
 use super::transcript::body;
 use super::{AgentArguments, AgentPorts};
 
-/// The place of one request in the cache.
+/// One request's entry in the answer cache.
 pub(super) struct CacheSlot {
     ports: AgentPorts,
     job_id: JobId,
@@ -22,7 +22,7 @@ pub(super) struct CacheSlot {
 }
 
 impl CacheSlot {
-    /// Returns the slot of a request, if its job uses the cache and its tenant may use the model.
+    /// Returns the slot for a request, if its job uses the cache and its tenant may use the model.
     pub(super) fn of(arguments: &AgentArguments, request: &ModelRequest) -> Option<Self> {
         let ports = &arguments.ports;
         let tenant = &arguments.spec.tenant;
@@ -63,7 +63,7 @@ impl CacheSlot {
         is_valid.then(|| served(stored))
     }
 
-    /// Marks a complete answer, so that recording it fills the slot.
+    /// Marks a complete answer as cacheable, so that recording it fills the slot.
     pub(super) fn fill(&self, reply: &mut ModelReply) {
         if matches!(reply.stop, StopReason::End | StopReason::ToolCalls) {
             let at = self.ports.clock.now();
@@ -80,7 +80,7 @@ impl CacheSlot {
     }
 }
 
-/// Returns a recorded answer as it is served again.
+/// Converts a recorded reply into one served from the cache, which costs only a step.
 pub(super) fn served(stored: ModelReply) -> ModelReply {
     ModelReply {
         text: stored.text,

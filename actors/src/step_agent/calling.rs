@@ -1,6 +1,8 @@
-//! Tool calls of a step agent. A plain read goes straight to the executor; all else follows the lead's [orders](crate::dispatch).
+//! A step agent's tool calls. A plain read goes directly to the executor, and all other calls follow the lead's
+//! [orders](crate::dispatch).
 //!
-//! A write runs in a task of the agent itself, so it ends when the agent is killed: no queue can send it afterwards.
+//! A write runs in one of the agent's own tasks, so it ends when the agent is killed and no queue can send it
+//! afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +31,10 @@ use crate::gate::Origin;
 use crate::prompts::v1;
 use crate::{claims, metrics};
 
-/// Maximum bytes of a subtask's report that its lead can read.
+/// Maximum size of a result from the lead, such as a subtask's report.
 const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Most later writes that a replayed result lists, and most characters of the arguments of each.
+/// Maximum number of later writes that a replayed result lists.
 const LISTED_WRITES_MAX: usize = 10;
 const LISTED_CHARS_MAX: usize = 200;
 
@@ -44,7 +46,7 @@ impl AgentState {
         call_id: ToolCallId,
     ) -> Result<(), ActorProcessingErr> {
         let ports = self.arguments.ports.clone();
-        // A job that began with a tool of its own by this name goes on with it.
+        // A bundle tool takes precedence, so a job that started with one of this name continues to use it.
         let own = ports.roles.own_tools().tools.get(&call.tool);
         let is_of_server = own.is_some_and(|tool| matches!(tool.run, ToolRun::Mcp(_)));
         let own_step = match &self.stage {
@@ -86,7 +88,7 @@ impl AgentState {
         let caller = Caller {
             context: self.context(step_id, call_id),
             origin: Arc::clone(&self.arguments.origin),
-            // A draft and a child job send nothing, so a hold on effects does not concern them.
+            // Drafts and child jobs send no writes, so a hold on effects does not apply to them.
             sends: writes
                 && refusal.is_none()
                 && !self.arguments.spec.draft
@@ -95,7 +97,7 @@ impl AgentState {
             step_id,
             ports,
         };
-        // An MCP server may ask a question, and the lead has the answer.
+        // MCP calls always go through the lead, because the server may ask a question whose answer the lead has.
 
         if !writes
             && !is_of_server
@@ -177,8 +179,8 @@ impl AgentState {
         }
     }
 
-    /// Refuses a call of a tool that this agent was not offered: its role does not list it, or it is held back while work is
-    /// degraded.
+    /// Returns an error output if the agent was not offered this tool, because its role does not list it or degradation
+    /// has removed it.
     pub(super) fn refusal(&self, tool: &str) -> Option<ToolOutput> {
         let offered: Vec<&str> = match &self.stage {
             Stage::Preparing => Vec::new(),
@@ -204,7 +206,7 @@ impl AgentState {
     }
 }
 
-/// The agent's side of an exchange with its lead.
+/// The agent's end of an exchange with its lead.
 struct LeadLine {
     from: AgentKey,
     report: ReportSink,
@@ -212,7 +214,7 @@ struct LeadLine {
 }
 
 impl LeadLine {
-    /// Reports, and waits for the order. Without a lead, the agent stops.
+    /// Sends a report and waits for the next order. Returns [`CallOrder::Stop`] if the lead has stopped.
     async fn ask(&mut self, news: AgentEvent) -> CallOrder {
         let from = self.from;
         match (self.report)(AgentReport { from, news }) {
@@ -222,13 +224,13 @@ impl LeadLine {
     }
 }
 
-/// One call of an agent, outside its handler.
+/// Runs one tool call outside the agent's message handler.
 struct Caller {
     step_id: StepId,
     context: ToolContext,
     origin: Arc<Origin>,
     ports: AgentPorts,
-    /// Whether the call may change anything.
+    /// Whether the call may send a write.
     sends: bool,
     /// The agent, if its program runs the call itself.
     program: Option<ActorRef<Mail<AgentMessage>>>,
@@ -243,7 +245,8 @@ impl Caller {
     ) -> Result<AgentMessage, Box<Obstacle>> {
         loop {
             let turn = self.attempt(&mut lead, &intent);
-            // The lead decides only once the call has its turn, so the decision and the record are as fresh as can be.
+            // State the intent only after acquiring the slots, so that the lead's decision and record immediately
+            // precede the write.
             let (order, mut question) = if self.sends {
                 let place = async {
                     match self.program {
@@ -300,14 +303,15 @@ impl Caller {
             if question.is_some() {
                 Arc::make_mut(&mut intent).question = question;
             }
-            // Its outcome has been reported, so a further try is a new one.
+            // The started step's outcome has been reported, so any further try starts from scratch.
             if intent.own_step.is_some_and(|step| step.is_started) {
                 intent = with_started(&intent, false);
             }
         }
     }
 
-    /// States the intent, sends or probes at most once, and returns the order that follows, with the tool's question.
+    /// States the intent and sends or probes the write at most once. Returns the next order and the tool's question, if
+    /// any.
     async fn attempt(&self, lead: &mut LeadLine, intent: &Arc<CallIntent>) -> (CallOrder, Option<String>) {
         match lead.ask(AgentEvent::Calls(Arc::clone(intent))).await {
             CallOrder::Write { step, key, edit } => {
@@ -324,7 +328,8 @@ impl Caller {
                     ),
                     Some(agent) => {
                         let (output, had_inner_requests) = run_in_program(agent, key, call).await;
-                        // The lead follows one write of a task at a time, which may have been one within this.
+                        // The lead tracks one write per task, and a nested write may have replaced this one, so state
+                        // the intent again.
                         if had_inner_requests {
                             match lead.ask(AgentEvent::Calls(with_started(intent, true))).await {
                                 CallOrder::Write { .. } => {}
@@ -375,7 +380,7 @@ impl Caller {
         Ok(output)
     }
 
-    /// Lists the last of these writes for a model.
+    /// Lists the most recent of these writes for a model.
     async fn listed(&self, writes: Vec<(String, Digest)>) -> String {
         let skipped = writes.len().saturating_sub(LISTED_WRITES_MAX);
         let mut lines = vec![match skipped {
@@ -417,11 +422,11 @@ impl Caller {
     }
 }
 
-/// Has an agent's program run a call, and waits for its `done`.
+/// Orders the agent's program to run a call, and waits for its `done`.
 async fn run_in_program(agent: &ActorRef<Mail<AgentMessage>>, id: ToolCallId, call: ToolCall) -> StepEnd {
     let (outcome, done) = oneshot::channel();
     let args = call.args;
-    // An agent that has stopped drops the order, and this task with it.
+    // If the agent has stopped, the order is dropped and this task is aborted.
     let _ = agent.send_message(Mail::own(AgentMessage::RunsStep(Box::new(StepOrder {
         id,
         args,

@@ -1,6 +1,8 @@
-//! The recorded form of an agent's requests: each adds to the latest one of its conversation. A plain call has no earlier
-//! request, and shares chains with the tenant's other calls instead. So does a call that refers to earlier responses, which is
-//! recorded with their turns, because their jobs may be collected first.
+//! The stored form of an agent's requests: each is a delta on the latest request of its conversation.
+//!
+//! A plain endpoint call has no earlier request, and instead shares blob chains with the tenant's other calls. So does
+//! a call that references earlier responses. It is stored with their turns, because their jobs may be garbage-collected
+//! first.
 
 use std::sync::Arc;
 
@@ -14,22 +16,23 @@ use ractor::ActorProcessingErr;
 
 use super::state::{AgentState, Stage, json_blob};
 
-/// The number of a program's conversations that later requests can add to.
+/// Maximum number of a program's conversations that are tracked as bases for deltas.
 const CONVERSATIONS_MAX: usize = 64;
 
-/// The number of last turns that a client may rewrite, as it does to move a cache marker, without starting another conversation.
+/// Maximum number of trailing turns that a client may rewrite, for example to move a cache marker, without starting a
+/// new conversation.
 const REWRITTEN_TURNS_MAX: usize = 3;
 
-/// The size from which a tool's result is stored only once, and the number of such results in a request.
+/// Minimum size of a tool result that a request references instead of storing again.
 const QUOTE_BYTES_MIN: usize = 256;
 const QUOTES_MAX: usize = 16;
 
-/// A request as it is stored.
+/// The stored form of a request.
 pub(super) struct StoredRequest {
     pub(super) body: Blob,
-    /// The last links of its chains.
+    /// The last link of each of its chains.
     pub(super) chains: Vec<Digest>,
-    /// All their links.
+    /// All links of those chains.
     pub(super) links: Vec<Blob>,
 }
 
@@ -43,7 +46,7 @@ impl From<Blob> for StoredRequest {
     }
 }
 
-/// Returns a request as links of the tenant's chains, if it is recorded that way.
+/// Encodes a request as links of the tenant's chains, or returns `None` if it is not stored that way.
 pub(super) fn chained(
     request: &ModelRequest,
     tenant: &TenantId,
@@ -100,7 +103,7 @@ impl AgentState {
         Ok(body)
     }
 
-    /// Notes a recorded result of a program's tool, which its next request is likely to repeat.
+    /// Remembers a recorded result of a program's tool call, which its next request is likely to repeat.
     pub(super) fn note_output(&mut self, body: Digest, output: &Arc<ToolOutput>) {
         let is_worth_it = output.text.len() >= QUOTE_BYTES_MIN && self.outputs.len() < QUOTES_MAX;
         if is_worth_it && matches!(&self.stage, Stage::Running(running) if running.has_reply) {
@@ -108,7 +111,7 @@ impl AgentState {
         }
     }
 
-    /// Notes that a program's request is on record, as the latest of its conversation.
+    /// Remembers a program's journaled request as the latest of its conversation.
     pub(super) fn note_recorded(&mut self, body: Digest, request: Arc<ModelRequest>) {
         match self.nearest(&request) {
             Some((place, shared))
@@ -123,7 +126,8 @@ impl AgentState {
         self.recorded.push((body, request));
     }
 
-    /// Returns the place of the recorded request that shares the most turns with this one, and their number.
+    /// Returns the index of the recorded request that shares the most turns with this one, and the number of shared
+    /// turns.
     fn nearest(&self, request: &ModelRequest) -> Option<(usize, usize)> {
         let all = self.recorded.iter().enumerate();
         let shared = all.filter_map(|(place, (_, before))| Some((place, shared_turns(request, before)?)));

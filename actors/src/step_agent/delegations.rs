@@ -1,4 +1,4 @@
-//! Finds the delegations that a worker or a Rust agent has asked for at the same time, so that they start together.
+//! Collects the delegations that an SDK worker or Rust agent requests concurrently, so that they start together.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use super::own_steps::call_of_tool;
 use super::state::Running;
 use crate::inbox::Inbox;
 
-/// The longest gap between requests that count as concurrent.
+/// Maximum gap between requests that count as concurrent.
 const GAP: Duration = Duration::from_millis(100);
 
 /// The delegations in a task's inbox.
 pub(super) struct QueuedDelegations {
     inbox: Arc<Inbox>,
-    /// The requests that a replay answers.
+    /// The requests that replay will answer.
     recorded: BTreeSet<Digest>,
 }
 
@@ -31,7 +31,8 @@ impl QueuedDelegations {
         })
     }
 
-    /// Waits until no more arrive, and returns those that are not on record. The size of the inbox limits the wait.
+    /// Waits until no more delegations arrive, and returns the ones that are not journaled. The inbox's capacity limits
+    /// the wait.
     pub(super) async fn gather(self, step_id: StepId) -> Vec<(ToolCallId, ToolCall)> {
         let mut calls = Vec::new();
         loop {

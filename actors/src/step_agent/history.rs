@@ -1,4 +1,5 @@
-//! What a call of the model endpoint refers to, looked up in its tenant's records: earlier responses, their items and their reasoning.
+//! Resolves the references in a model endpoint call from its tenant's records: earlier responses, their items and their
+//! reasoning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,16 +20,16 @@ use anthill_endpoint::{own_items, refused};
 use futures::{FutureExt as _, TryFutureExt as _};
 use serde::de::DeserializeOwned;
 
-/// Maximum size of a conversation with its references filled in.
+/// Maximum size of a conversation after its references are resolved.
 const CONVERSATION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The number of latest tool calls without recorded reasoning after which a model is taken to have none.
+/// If this many of the latest tool calls have no recorded reasoning, the model is assumed to produce none.
 const MISSES_MAX: usize = 8;
 
-/// Reads recorded requests whole, each with the earlier ones that it adds to.
+/// Reconstructs recorded requests by applying each delta to its base.
 pub(super) struct RequestReader {
     store: Arc<dyn Store>,
-    /// The request that was read last, which the next one often adds to.
+    /// The last request read, which is often the base of the next.
     last: Option<(Digest, ModelRequest)>,
 }
 
@@ -52,15 +53,16 @@ async fn load<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<
         .map_err(|error| UserError::new(&codes::DEFECT, format!("cannot decode {digest}: {error}")))
 }
 
-/// The records of one tenant.
+/// Resolves references against one tenant's records.
 pub(super) struct History {
     pub(super) store: Arc<dyn Store>,
     pub(super) tenant: TenantId,
-    /// The reasoning of the asking task's own calls, by their names. Calls without reasoning, or with a random ID, need no lookup.
+    /// The reasoning state of the requesting task's own calls, by call name. Calls without reasoning, or with a random
+    /// ID, then need no lookup.
     pub(super) own_states: BTreeMap<Digest, Option<ProviderState>>,
 }
 
-/// The reply that tells a client why its request cannot be completed.
+/// The error reply for a request whose references cannot be resolved.
 pub(super) struct Unresolved(pub(super) Box<ModelReply>);
 
 impl From<UserError> for Unresolved {
@@ -86,7 +88,8 @@ fn not_found(field: &str, id: &str, code: &str) -> Unresolved {
     )))
 }
 
-/// The reasoning of the responses that a request names by their IDs, which proves that they are its own.
+/// The reasoning state of the responses that a request references by ID. Knowing the ID proves that they belong to the
+/// caller.
 type NamedStates = BTreeMap<Digest, ProviderState>;
 
 fn note_state(named: &mut NamedStates, reply: &ModelReply) {
@@ -108,7 +111,7 @@ fn check_size(bytes: usize) -> Result<(), Unresolved> {
 }
 
 impl History {
-    /// Fills in all that a request refers to, and measures it.
+    /// Resolves all of a request's references, and measures its size.
     pub(super) async fn resolve(mut self, request: &mut RawRequest) -> Result<(), Unresolved> {
         let mut named = NamedStates::new();
         if request.api == ModelApi::Responses {
@@ -127,7 +130,7 @@ impl History {
                 break;
             }
             let name = name_of_call(&call.call, &call.tool, &call.args);
-            // Of equal calls, the newest gets its reasoning back.
+            // Among identical calls, only the newest gets its reasoning restored.
             if !seen.insert(name) {
                 continue;
             }
@@ -135,7 +138,7 @@ impl History {
                 Some(None) => continue,
                 _ if *has_reasoning.get_or_insert_with(|| returns_reasoning(request)) => break,
                 _ if named.contains_key(&name) => named.remove(&name),
-                // One task may hold several conversations.
+                // A task may have several conversations, so its own state is used only if the call's ID is random.
                 Some(state) if has_random_id(&call) => state,
                 _ => self
                     .find(keys.of(&call, position))
@@ -149,7 +152,7 @@ impl History {
         Ok(())
     }
 
-    /// Returns a request's items after those of the responses that it continues.
+    /// Returns the items of the responses that a request continues, followed by its own.
     async fn conversation(
         &self,
         request: &RawRequest,
@@ -171,17 +174,17 @@ impl History {
             let earlier = reader.read(body).await?.raw.as_ref().ok_or_else(missing)?;
             let mut items = own_items(earlier);
             items.extend(output_items(&reply).into_iter().map(|(_, item)| item));
-            // This also ends the cycle that a provider makes by giving all responses one id.
+            // The size limit also ends the cycle that results if a provider gives all responses the same ID.
             bytes += items.iter().map(String::len).sum::<usize>() + 1024;
             check_size(bytes)?;
-            // Only journals up to format 15 have requests without their earlier turns.
+            // Only journals up to format 15 store requests without their earlier turns.
             previous = previous_response(earlier);
             turns.push(items);
         }
         Ok(turns.into_iter().rev().flatten().collect())
     }
 
-    /// Replaces each reference by its item.
+    /// Replaces each reference with its item.
     async fn filled_in(
         &self,
         items: Vec<String>,
@@ -205,7 +208,7 @@ impl History {
                 );
             }
             match known.get(&reference.id) {
-                // Reasoning that has only an id would make the provider look for it among stored items.
+                // Skip reasoning that has only an ID, because the provider would look for it among its stored items.
                 Some(item) if reference_in(item).is_some() => {}
                 Some(item) => {
                     bytes += item.len();
@@ -220,7 +223,8 @@ impl History {
     }
 
     async fn find(&self, name: Digest) -> Result<Option<ModelReply>, UserError> {
-        // No job is exempt from the wait for the tables, because a task may refer to its own latest response.
+        // Use a dummy job ID so that the lookup waits for every job's tables, because a task may reference its own
+        // latest response.
         match self
             .store
             .memo(JobId::new(0, 0), self.tenant.clone(), name)

@@ -1,4 +1,5 @@
-//! A request of a restarted program that departs from the record: what differs, and whether the task may go on.
+//! Handles a restarted program's request that diverges from the journal: describes the difference, and decides whether
+//! the task may continue.
 
 use std::sync::Arc;
 
@@ -15,10 +16,10 @@ use super::volatile;
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::program_loop::{Mismatch, Wanted};
 
-/// Characters of a value that are shown before and after the place where it differs.
+/// The number of characters shown on each side of a difference.
 const CONTEXT_CHARS: usize = 30;
 
-/// Returns the whole of a request, by whose digest it is replayed.
+/// Returns the full encoding of a request, whose digest identifies it for replay.
 pub(super) fn body_of(wanted: &Wanted) -> Result<Blob, ActorProcessingErr> {
     match wanted {
         Wanted::Model(request) => Ok(Blob::new(KeptRequest::body(&without_state(request), None)?)),
@@ -26,7 +27,8 @@ pub(super) fn body_of(wanted: &Wanted) -> Result<Blob, ActorProcessingErr> {
     }
 }
 
-/// Returns a request without the state of providers. That is not the program's to repeat, and is recorded with the replies.
+/// Removes provider state from a request. The program is not expected to repeat that state, which is recorded with the
+/// replies.
 pub(super) fn without_state(request: &Arc<ModelRequest>) -> Arc<ModelRequest> {
     let mut request = Arc::clone(request);
     let has_state = |message: &Message| matches!(message, Message::Assistant { state: Some(_), .. });
@@ -101,14 +103,14 @@ impl AgentState {
             running.note(&known.answer);
             return self.tell(Some(&known.answer));
         }
-        // The request for that write may be a parallel one that has not arrived yet.
+        // The request for that write may be concurrent with this one and not have arrived yet.
         if running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) {
             return self.tell::<()>(None);
         }
         self.diverge(&tool, &compared.difference)
     }
 
-    /// Pauses the job, because its task has not repeated a write.
+    /// Pauses the job because its task did not repeat a recorded write.
     pub(super) fn diverge(&mut self, tool: &str, difference: &str) -> Result<(), ActorProcessingErr> {
         let detail = format!(
             "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {difference}; restore the code \
@@ -123,7 +125,7 @@ impl AgentState {
     }
 }
 
-/// Describes the first place below the JSON pointer `at` where two unequal values differ.
+/// Describes the first difference between two unequal values at or below the JSON pointer `at`.
 fn difference(at: &str, old: &Value, new: &Value) -> String {
     let unequal = match (old, new) {
         (Value::Object(one), Value::Object(other))
@@ -137,7 +139,7 @@ fn difference(at: &str, old: &Value, new: &Value) -> String {
             return format!(", which called {} instead of {}", kind(old), kind(new));
         }
         (Value::Object(one), Value::Object(other)) => {
-            // A call of another tool has other arguments too.
+            // Compare the tool first, because a different tool also has different arguments.
             let mut names = std::iter::once("tool").chain(one.keys().chain(other.keys()).map(String::as_str));
             let name = names.find(|name| old[name] != new[name]);
             name.map(|name| (name.chars().take(64).collect(), &old[name], &new[name]))

@@ -1,7 +1,7 @@
-//! The model calls that a program has open. They run at once, and each becomes a step when its reply comes.
+//! A program's open model calls. They run concurrently, and each becomes a step when its reply arrives.
 //!
-//! While any is open, the agent takes only further model calls from its inbox. So every other request, and every pause, finds the task
-//! with no call in flight.
+//! While any is open, the agent takes only further model calls from its inbox. Every other request, and every pause,
+//! therefore finds the task with no call in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,7 @@ use crate::agent::{AgentEvent, AgentFailure};
 use crate::step_loop::{Action, Ending, Outcome};
 
 impl AgentState {
-    /// Starts a call that is not on record.
+    /// Starts a model call that is not in the journal.
     pub(super) fn open_call(&mut self, request: Arc<ModelRequest>) -> Result<(), ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
@@ -43,7 +43,7 @@ impl AgentState {
         self.reserve_waiting()
     }
 
-    /// Asks for the reservations of the waiting calls.
+    /// Requests reservations for the waiting calls.
     fn reserve_waiting(&mut self) -> Result<(), ActorProcessingErr> {
         while let Stage::Running(running) = &mut self.stage
             && !running.calls.is_ending()
@@ -69,7 +69,7 @@ impl AgentState {
         Ok(())
     }
 
-    /// Forgets a call that will not become a step.
+    /// Discards a call that will not become a step.
     pub(super) fn withdraw_call(&mut self, step_id: StepId) {
         self.take_call(step_id);
     }
@@ -83,7 +83,7 @@ impl AgentState {
         running.calls.reserved.remove(&step_id)
     }
 
-    /// Handles a reservation that the lead has refused.
+    /// Handles a reservation that the lead has rejected.
     pub(super) fn on_program_refused(
         &mut self,
         step_id: StepId,
@@ -115,12 +115,12 @@ impl AgentState {
             call.is_broken |= call.is_relayed.load(Ordering::Relaxed);
             running.calls.waiting.push_front(call);
         } else if reply.is_lost() {
-            // The failed try is booked, and the request is sent again when the job resumes.
+            // The failed try is charged, and the request is sent again when the job resumes.
             let failure = Ending::of(reply).failure(self.arguments.spec.work.answer_tokens_max);
             let failure = failure.unwrap_or_else(|| AgentFailure::defect("the provider failed"));
             return self.say_last(AgentEvent::Failed { failure });
         } else if call.is_broken {
-            // The task starts again, and its replay gives the client this reply whole.
+            // Restart the task, so that replay delivers this reply to the client in full.
             return self.say_last(AgentEvent::Stopped);
         } else {
             let answer = Answer::from(&**reply);
@@ -131,7 +131,7 @@ impl AgentState {
         self.go_on()
     }
 
-    /// Records a reply that its program will not get.
+    /// Records a reply that the program will not receive.
     pub(super) fn record_lost_call(
         &mut self,
         step_id: StepId,
@@ -168,7 +168,7 @@ impl AgentState {
         Ok(Some(call))
     }
 
-    /// Gives a durable reply to its asker. Returns whether the step was a model call.
+    /// Delivers a durable reply to its requester. Returns whether the step was a model call.
     pub(super) fn on_call_durable(&mut self, step_id: StepId) -> Result<bool, ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(false);
@@ -186,14 +186,14 @@ impl AgentState {
         Ok(true)
     }
 
-    /// Ends the agent if that was due, or else takes the next request that may be handled now.
+    /// Sends the deferred final report, if any, or else takes the next request that may be handled now.
     pub(super) fn go_on(&mut self) -> Result<(), ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
         let calls = &mut running.calls;
         if let Some(last) = calls.last.take() {
-            // A task that has a reply keeps its model.
+            // A task that has received a reply no longer falls back to another model.
             let is_late = running.has_reply && matches!(last, AgentEvent::FallsBack { .. });
             return self.say_last(if is_late { AgentEvent::Stopped } else { last });
         }

@@ -1,7 +1,9 @@
-//! Work that a program does itself, between its `step` and its `done`.
+//! Steps that a program runs itself, between its `step` and `done` messages.
 //!
-//! A read that no rule covers starts at once, runs beside other requests, and becomes a step when it is done. Everything else is a
-//! call that the lead decides and records like any other, and runs alone with the requests that the program makes within it. So does a read in a fork, which may be on record.
+//! A read that no rule covers starts immediately, runs concurrently with other requests, and is recorded when it is
+//! done. Any other step is a call that the lead decides and records as usual. It runs exclusively, apart from the
+//! requests that the program makes inside it. Reads in a fork are also exclusive, because the parent may have recorded
+//! them.
 
 use std::sync::Arc;
 
@@ -20,7 +22,7 @@ use crate::step_loop::Action;
 /// Maximum number of reads that a program may have open.
 const OPEN_READS_MAX: usize = 256;
 
-/// Returns a program's call of a tool as it is recorded.
+/// Converts a program's tool call to its recorded form.
 pub(super) fn call_of_tool(call: Call) -> ToolCall {
     let label = (!call.key.is_empty()).then(|| format!("{KEYED_CALL}{}", call.key));
     ToolCall {
@@ -86,7 +88,7 @@ impl AgentState {
         self.want(Wanted::Tool { call, writes })
     }
 
-    /// Starts a step that is not on record.
+    /// Starts a program step that is not in the journal.
     pub(super) fn begin_step(&mut self, action: Action) -> Result<(), ActorProcessingErr> {
         let (Stage::Running(running), Action::Run(call, id)) = (&mut self.stage, &action) else {
             return Ok(());
@@ -147,7 +149,7 @@ impl AgentState {
         };
         if let Some(step) = running.own.exclusive.pop_if(|step| step.id == done.id) {
             self.call_orders = step.orders;
-            // A call that was cut off no longer listens.
+            // The receiver is gone if the call was killed.
             let _ = step.outcome.send((output, step.has_inner_requests));
             return Ok(());
         }

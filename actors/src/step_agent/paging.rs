@@ -1,4 +1,4 @@
-//! The result of `expand`: recorded steps as text, a page at a time.
+//! Implements `expand`, which renders recorded steps as text, one page at a time.
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::step::{StepKind, StepRecord};
@@ -10,13 +10,13 @@ use super::AgentPorts;
 use super::transcript::body;
 use crate::lead_tools::LeadCall;
 
-/// Maximum bytes of a page.
+/// Maximum size of a page.
 const PAGE_BYTES_MAX: usize = 8 * 1024;
 
-/// Bytes that are shown before a match in a step that is longer than a page.
+/// The context shown before a match in a step that is longer than a page.
 const LEAD_IN_BYTES: usize = 1024;
 
-/// Returns the page that a call asks for.
+/// Returns the page that `call` requests.
 pub(super) async fn page(
     ports: &AgentPorts,
     steps: &[StepRecord],
@@ -61,7 +61,7 @@ pub(super) async fn page(
     }))
 }
 
-/// Returns a step in words; nothing for a reply without text, or for an earlier page.
+/// Renders a step as text. Returns `None` for a reply without text and for an earlier `expand` call.
 async fn text_of(ports: &AgentPorts, step: &StepRecord) -> Result<Option<String>, AgentFailure> {
     Ok(match &step.kind {
         StepKind::Tool { tool, .. } if tool == EXPAND => None,

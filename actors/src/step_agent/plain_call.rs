@@ -1,5 +1,5 @@
-//! The tries of a plain call of the model endpoint, made without an agent. Its job has one task and no budget of its own, so
-//! nothing has to be asked of a lead: the gate holds it to its tenant's budget.
+//! Runs a plain model endpoint call without an agent. Its job has one task and no budget of its own, so it needs no
+//! lead, and the gate enforces its tenant's budget.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -37,22 +37,22 @@ use crate::step_loop::Ending;
 
 /// The journal of a call's job.
 pub trait CallJournal: Send {
-    /// Adds an event to the next frame, with the bodies that it names.
+    /// Adds an event, and the blobs that it references, to the next frame.
     fn add(&mut self, event: JobEvent, bodies: Vec<Blob>);
 
-    /// Appends that frame, and returns when it is durable.
+    /// Appends the frame and waits until it is durable.
     fn flush(&mut self) -> BoxFuture<'_, Result<(), UserError>>;
 }
 
-/// Why a call has no reply.
+/// The reason why a call has no reply.
 pub enum Unanswered {
-    /// It is invalid, or its provider has failed.
+    /// The call is invalid, or its provider failed.
     Failed(AgentFailure),
-    /// The gate has refused it.
+    /// The gate blocked the call.
     Held(Box<Obstacle>),
-    /// It was cancelled, or its node stops.
+    /// The call was cancelled, or its node is stopping.
     Stopped,
-    /// Its journal cannot be written.
+    /// The journal cannot be written, or another internal error occurred.
     Broken(UserError),
 }
 
@@ -78,30 +78,28 @@ fn invalid(detail: &str) -> Unanswered {
 
 /// A call whose task has started.
 pub struct CallTask<'a> {
-    /// Its job.
     pub spec: &'a JobSpec,
-    /// Its task.
     pub task_id: TaskId,
-    /// What the gate knows of it.
+    /// The call's identity at the gate.
     pub origin: Arc<Origin>,
-    /// Has the responses that it refers to.
+    /// Holds the earlier responses that the call may reference.
     pub store: &'a Arc<dyn Store>,
-    /// Finds providers.
+    /// Resolves models to providers.
     pub models: &'a dyn Models,
-    /// What it passes before each try.
+    /// Admits each try.
     pub gate: &'a Gate,
-    /// Hears the pieces of its response.
+    /// Receives the streamed response.
     pub deltas: DeltaSink,
-    /// Its journal. The events of the last try are left for the frame that ends the job.
+    /// The job's journal. The last try's events are left unflushed, for the frame that ends the job.
     pub journal: &'a mut dyn CallJournal,
-    /// Ends when the call has to stop.
+    /// Completes when the call must stop.
     pub stopped: BoxFuture<'a, ()>,
-    /// The number of its recorded steps.
+    /// The number of steps recorded so far.
     pub steps: u32,
 }
 
 impl CallTask<'_> {
-    /// Returns the reply, which may be a refusal. No reservation stays open.
+    /// Runs the call and returns its reply, which may be a refusal. Leaves no reservation open.
     pub async fn make(mut self, mut question: Box<Question>) -> Result<Reply, Unanswered> {
         let _turn = tokio::select! {
             begun = Box::pin(self.gate.begin(&self.origin, false)) => begun.map_err(Unanswered::Held)?,
@@ -154,7 +152,7 @@ impl CallTask<'_> {
         }
     }
 
-    /// Returns a request in the form that its provider takes.
+    /// Converts a request to the form that its provider accepts.
     fn for_provider(&self, request: &Arc<ModelRequest>) -> Result<Arc<ModelRequest>, Unanswered> {
         let Some(question) = translated(request, self.models).map_err(|detail| invalid(&detail))? else {
             return Ok(Arc::clone(request));
@@ -168,7 +166,7 @@ impl CallTask<'_> {
         }))
     }
 
-    /// Asks one model, again after each failed try that may be repeated.
+    /// Calls one model, retrying each failed try that may be repeated.
     async fn ask(
         &mut self,
         request: Arc<ModelRequest>,
@@ -222,8 +220,8 @@ impl CallTask<'_> {
         }
     }
 
-    /// Sends a request once its reservation is durable, and settles that. `announced` gets the amount, or none if the try ends
-    /// before it is sent.
+    /// Sends a request once its reservation is durable, and settles the reservation. `announced` receives the reserved
+    /// amount, or `None` if the try ends before it is sent.
     async fn try_once(
         &mut self,
         sending: Box<Sending>,
@@ -247,7 +245,7 @@ impl CallTask<'_> {
             let _ = announced.set(None);
             Ok(outcome)
         };
-        // It is never dropped within an append, which would leave the journal's length unknown.
+        // This future must never be dropped during an append, which would leave the journal's length unknown.
         let recording = async {
             let reserved = *announced.wait().await;
             if let Some(amount) = reserved {

@@ -1,7 +1,8 @@
-//! The half of a step agent that has a program do its work: listens to it, does what it asks, and tells it what came of it.
+//! The part of a step agent that drives a program: it reads the program's requests, serves them and sends the
+//! responses.
 //!
-//! The process is with a task of the agent while it is listened to, and with the agent else. Either way it ends with the
-//! agent, whatever ended that.
+//! One of the agent's tasks owns the process while waiting for its output, and the agent owns it otherwise. Either way,
+//! the process ends when the agent does, for whatever reason.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,21 +33,21 @@ use crate::review::CHECK_STEP;
 use crate::step_loop::{Action, Outcome};
 use crate::worker::program::result;
 
-/// How long a program may take to end once its work is done.
+/// Time that a program has to exit after its work is done.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// Most characters of what a program says of its failure.
+/// Maximum length of a program's failure message.
 const DETAIL_CHARS_MAX: usize = 2000;
 
-/// Most characters of a line that are shown where it is no word of the protocol.
+/// Maximum length of an invalid protocol line quoted in an error.
 const LINE_CHARS_MAX: usize = 120;
 
-/// What a program does wrong most often that says nothing at all.
+/// A hint on the most common reasons why a program produces no output.
 const SAYS_NOTHING: &str = "if it printed something, flush its stdout; if it waits for end of input, \
                             read one line instead, because stdin stays open for responses";
 
 impl Running {
-    /// Remembers what later requests need of an answer.
+    /// Remembers the parts of a model's reply that later requests need.
     pub(super) fn note(&mut self, answer: &Answer) {
         let Answer::Reply(reply) = answer else { return };
         self.has_reply = true;
@@ -57,7 +58,7 @@ impl Running {
             .extend(reply.state.clone().map(|state| (reply.calls.clone(), state)));
     }
 
-    /// What went wrong, with what the program has complained of.
+    /// Appends the program's standard error to a failure detail.
     fn told(&mut self, detail: String) -> String {
         match &mut self.process {
             Some(process) => with_complaint(detail, &process.complaint()),
@@ -67,7 +68,7 @@ impl Running {
 }
 
 impl AgentState {
-    /// Tells a program what it has to do.
+    /// Sends a newly started program its task.
     pub(super) fn begin_program(&mut self, started: StartedProgram) -> Result<(), ActorProcessingErr> {
         let StartedProgram {
             process,
@@ -80,7 +81,7 @@ impl AgentState {
         let seconds_max = begin.limits.seconds_max;
         if let Some(inbox) = &inbox {
             let agent = self.myself.clone();
-            // An agent that has stopped meanwhile takes nothing more.
+            // If the agent has stopped, it takes no more requests.
             inbox.on_ask(Box::new(move || {
                 drop(agent.send_message(Mail::own(AgentMessage::AskQueued)));
             }));
@@ -117,7 +118,8 @@ impl AgentState {
         }
     }
 
-    /// Other reasons, such as a stall, can arise within a round, where a changed request would not be replayed.
+    /// Returns the objections of checks and reviews, which are shown in the program's model calls. Other reasons, such
+    /// as a stall, are omitted because they can arise within a round, and a changed request would not replay.
     fn objections(&self, begin: &Begin) -> Vec<String> {
         if self.arguments.ports.roles.is_v1() {
             return Vec::new();
@@ -130,7 +132,7 @@ impl AgentState {
         objections.map(|flaw| flaw.detail.clone()).collect()
     }
 
-    /// Hands a program that speaks plain text all there is to read, and waits for all that it writes.
+    /// Sends a text filter its whole input and waits for its whole output.
     fn filter(&mut self, text: String) {
         let Stage::Running(running) = &mut self.stage else {
             return;
@@ -179,7 +181,7 @@ impl AgentState {
         }
         match heard {
             Heard::Ended(exit) if exit.code == Some(0) && !exit.is_cut => {}
-            // The killer may have meant something else.
+            // The signal may have been meant for something else, so treat this as a crash.
             Heard::Ended(exit) if exit.signal.is_some() => return Err(died(&exit)),
             Heard::Ended(exit) => return self.fail(&format!("it exited with {}", exit.words())),
             Heard::TooMuch(bytes) => return self.fail(&format!("its output exceeds {bytes} bytes")),
@@ -194,7 +196,7 @@ impl AgentState {
         }
     }
 
-    /// Tells the program something, or nothing, and listens to it.
+    /// Sends the program a message, if any, and waits for its next line in a background task.
     pub(super) fn tell<T: Serialize>(&mut self, word: Option<&T>) -> Result<(), ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
@@ -204,7 +206,7 @@ impl AgentState {
             serde_json::to_writer(&mut bytes, word)?;
             bytes.push(b'\n');
         }
-        // While a program waits for a model, it is not listened to, and its time stands still.
+        // While the program waits for a model, its output is not read and its timeout is paused.
         if let Some(inbox) = running.inbox.as_ref().filter(|_| !running.calls.is_empty()) {
             inbox.answer(serde_json::from_slice(&bytes).ok());
             return Ok(());
@@ -263,13 +265,14 @@ impl AgentState {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
-        // Its end is told with its complaint, and nothing more is to be heard of it.
+        // Drop a process that has exited. Its exit status already includes its standard error.
         running.process = (!matches!(heard, Heard::Ended(_))).then_some(process);
         running.time_left = running.time_left.saturating_sub(took);
         let has_steps =
             running.machine.next_id() != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
         let line = match (heard, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
-            // Only a task that loses worker after worker without getting on may be what kills them.
+            // Count a lost worker as a crash only if the task made no progress, because only then may the task be what
+            // kills its workers.
             (_, Some(Loss::AtWork)) if !has_steps => return Err("its worker died or went silent".into()),
             (_, Some(_)) => return self.say_last(AgentEvent::Stopped),
             (heard, None) => heard,
@@ -312,7 +315,7 @@ impl AgentState {
         running.own.declared = None;
         if is_check(&word) {
             running.is_checked = true;
-            // A judge must not read the lessons that its score decides on.
+            // The check must not see the lessons that its score evaluates.
             running.told_lessons.clear();
             running.told_objections.clear();
         }
@@ -354,8 +357,8 @@ impl AgentState {
                 self.tell::<()>(None)
             }
             Word::Finish(value) => {
-                // A program or a worker may skip a write that it finds done, and the lead checks that none is still
-                // unsent. A Rust agent must repeat its calls.
+                // A program or SDK worker may skip a write that it finds already done, and the lead checks that none
+                // remains unsent. A Rust agent must repeat its calls.
                 let is_local = running.inbox.as_ref().is_some_and(|inbox| inbox.is_local);
                 if let Some(tool) = running
                     .machine
@@ -380,7 +383,8 @@ impl AgentState {
         }
     }
 
-    /// Appends the advice of the program's sandbox to a failure that the program reported. The advice is never cut off.
+    /// Appends the sandbox's hint to a failure that the program reported. The message is truncated if necessary, but
+    /// never the hint.
     fn with_hint(&self, message: &str) -> String {
         let hint = match &self.stage {
             Stage::Running(running) => running.process.as_ref().and_then(|process| process.hint(message)),
@@ -402,12 +406,12 @@ impl AgentState {
         })
     }
 
-    /// Replays a request, or starts it.
+    /// Replays a request from the journal, or starts it.
     pub(super) fn want(&mut self, wanted: Wanted) -> Result<(), ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
-        // A long conversation is costly to hash, and only a replay looks for it.
+        // Hashing a long conversation is expensive, and only replay needs the digest.
         let request = match wanted {
             Wanted::Model(_) if !running.machine.has_past() => Digest::of(&[]),
             _ => body_of(&wanted)?.digest(),
@@ -435,7 +439,8 @@ impl AgentState {
         }
     }
 
-    /// Makes an action the next step, and asks the lead to reserve it. A free one need not wait until that is durable.
+    /// Starts a step for `action` and requests its reservation. A free step need not wait until the reservation is
+    /// durable.
     pub(super) fn reserve(&mut self, action: &Action, is_free: bool) -> Result<(), ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
@@ -448,7 +453,7 @@ impl AgentState {
         }
     }
 
-    /// Takes the step that is paid for now.
+    /// Runs a step whose reservation was granted.
     pub(super) fn on_program_granted(&mut self, step_id: StepId) -> Result<(), ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
@@ -496,7 +501,8 @@ impl AgentState {
         }
     }
 
-    /// Tells the program what it waits for. It may act on it outside, so nothing may be forgotten of it any more.
+    /// Delivers a step's result to the program. The step must be durable first, because the program may act on the
+    /// result externally.
     pub(super) fn on_program_durable(&mut self, step_id: StepId) -> Result<(), ActorProcessingErr> {
         if self.on_call_durable(step_id)? {
             return Ok(());
@@ -517,7 +523,7 @@ impl AgentState {
         }
     }
 
-    /// Has the work of the program made into its agent's last word.
+    /// Validates the program's output in a background task, and builds the agent's final report from it.
     fn judge(&mut self, value: serde_json::Value) {
         let Stage::Running(running) = &mut self.stage else {
             return;
@@ -551,7 +557,7 @@ impl AgentState {
         });
     }
 
-    /// Work that does not fit may be handed in again, as often as a model may mend its own.
+    /// Handles the validation result. A program may resubmit invalid work as many times as a model may.
     pub(super) fn on_judged(
         &mut self,
         composed: Composed,
@@ -566,7 +572,7 @@ impl AgentState {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
-        // A filter has ended by now, and can mend nothing.
+        // A text filter has already exited, so it cannot revise its output.
         let has_ended = process.is_none();
         running.process = process;
         running.rejected.0 += 1;
@@ -590,7 +596,7 @@ impl AgentState {
         self.tell(Some(&Answer::Rejected(violations)))
     }
 
-    /// Ends a program whose time is over. A worker's task that has work to lose pauses its job instead of failing.
+    /// Handles a program's timeout. An SDK worker's task that has progress to lose pauses its job instead of failing.
     pub(super) fn on_out_of_time(
         &mut self,
         reason: ReasonCode,
@@ -612,12 +618,12 @@ impl AgentState {
         self.say_last(AgentEvent::Failed { failure })
     }
 
-    /// Ends the task for something that its program has done.
+    /// Fails the task because of an error in its program.
     pub(super) fn fail(&mut self, detail: &str) -> Result<(), ActorProcessingErr> {
         self.end(ReasonCode::ProgramFailed, detail)
     }
 
-    /// Ends the attempt of a program for this reason, with what it has complained of.
+    /// Fails the attempt with this reason, appending the program's standard error.
     pub(super) fn end(&mut self, reason: ReasonCode, detail: &str) -> Result<(), ActorProcessingErr> {
         let detail = match &mut self.stage {
             Stage::Running(running) => running.told(shortened(detail)),
@@ -633,7 +639,7 @@ impl AgentState {
     }
 }
 
-/// Whether a request is for the step of a worker's check, or continues a run that has had it.
+/// Whether a request starts an SDK worker's check step, or resumes a run that has started it.
 fn is_check(word: &Word) -> bool {
     match word {
         Word::Step(step) => step.name == CHECK_STEP,
@@ -642,7 +648,7 @@ fn is_check(word: &Word) -> bool {
     }
 }
 
-/// A program that was killed from outside: its worker counts as crashed, and another attempt begins.
+/// Returns the error for a program killed by a signal. The agent then crashes, and the lead starts another attempt.
 fn died(exit: &Exit) -> ActorProcessingErr {
     format!("its program exited before finishing, with {}", exit.words()).into()
 }
@@ -651,7 +657,7 @@ fn out_of_time(seconds: u32) -> String {
     format!("it timed out after {seconds} s")
 }
 
-/// What was said instead of a word of the protocol, and what to do about it.
+/// Describes an invalid protocol line and how to fix it.
 fn no_word(line: &[u8], error: &serde_json::Error) -> String {
     let text = String::from_utf8_lossy(line);
     let shown: String = text.chars().take(LINE_CHARS_MAX).collect();
@@ -667,7 +673,7 @@ fn no_word(line: &[u8], error: &serde_json::Error) -> String {
     format!("invalid line `{shown}`: expected a protocol object ({why})")
 }
 
-/// The same with what the program has written to its error output.
+/// Appends an excerpt of the program's standard error to `detail`.
 fn with_complaint(detail: String, complaint: &str) -> String {
     match essence(complaint) {
         complaint if complaint.is_empty() => detail,
@@ -679,7 +685,7 @@ fn shortened(detail: &str) -> String {
     detail.chars().take(DETAIL_CHARS_MAX).collect()
 }
 
-/// Lets a program that is done put its own things in order.
+/// Closes a finished program's input and gives it time to clean up and exit.
 async fn say_farewell(mut process: Box<dyn Process>) {
     let leaving = async {
         let told = Told {
@@ -688,7 +694,7 @@ async fn say_farewell(mut process: Box<dyn Process>) {
         };
         while let Heard::Line(_) = process.exchange(told.clone()).await {}
     };
-    // Who does not go is killed with the process's end.
+    // A program that does not exit in time is killed when `process` is dropped.
     let _ = tokio::time::timeout(FAREWELL, leaving).await;
 }
 

@@ -1,4 +1,5 @@
-//! A call of the model endpoint, as a request to the model of its task. Where nothing selects one, a worker's call keeps its own.
+//! Converts a model endpoint call into a request to its task's model. If the task has no model, an SDK worker's call
+//! uses the one that it names.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use super::state::{AgentMessage, AgentState, Running, Stage};
 use crate::program_loop::Wanted;
 
 impl AgentState {
-    /// Replays a call, or has its references looked up first.
+    /// Replays a call, or starts resolving its references.
     pub(super) fn on_raw_call(
         &mut self,
         question: &Question,
@@ -67,14 +68,14 @@ impl AgentState {
             raw: Some(Arc::new(raw)),
             ..self.request(limited, running)
         };
-        // Only a limit that the job has chosen overrides the agent's own.
+        // The call's output limit applies unless the job has set one explicitly.
         if let Some(own) = question.answer_tokens_max
             && self.arguments.spec.work.has_default_answer_limit()
         {
             request.answer_tokens_max = own.clamp(1, WorkSpec::ANSWER_TOKENS_MAX);
         }
         if running.machine.has_past() {
-            // Journals up to format 11 hold a call as the question that it was translated to.
+            // Journals up to format 11 store a call as the question that it was translated to.
             let older = as_question.map(|question| self.request(question, running));
             for form in std::iter::once(request.clone()).chain(older) {
                 let wanted = Wanted::Model(Arc::new(form));
@@ -126,7 +127,8 @@ impl AgentState {
         }
     }
 
-    /// Starts a call whose references have been looked up. A provider without a protocol gets it as a question.
+    /// Starts a call whose references have been resolved. For a provider without an API protocol, it is first
+    /// translated to a question.
     pub(super) fn on_resolved(
         &mut self,
         resolved: Result<ModelRequest, Unresolved>,
@@ -140,15 +142,16 @@ impl AgentState {
             Ok(Some(question)) if self.arguments.spec.model == ModelName::default() => {
                 self.on_question(question)
             }
-            // A client of the endpoint sends the history itself.
+            // An endpoint client sends the history itself.
             Ok(Some(question)) => self.ask_model(&question, None),
-            // It is not recorded, so the task gets past it once an operator has changed the configuration.
+            // The rejection is not recorded, so the call can succeed once an operator has changed the configuration.
             Err(detail) => self.reject_question(detail),
         }
     }
 }
 
-/// Returns a client's request as a question if its provider has no protocol, or why it cannot be sent.
+/// Translates a client's request to a question if its provider has no API protocol. Returns `None` if no translation is
+/// needed, and an error if the request cannot be sent.
 pub(super) fn translated(request: &ModelRequest, models: &dyn Models) -> Result<Option<Question>, String> {
     let Ok(provider) = models.provider(&request.model) else {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! The recorded steps of a fork's parent. Each task is served its own until it makes a request that is not among them.
+//! Serves a fork from its parent's recorded steps. Each task is served its own steps until it makes a request that is
+//! not among them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,24 +19,24 @@ use super::cache::served;
 use super::history::RequestReader;
 use super::mismatch::without_state;
 
-/// The steps of a parent, by the ids that its tasks have in the fork.
+/// A parent job's recorded steps, indexed by the fork's task IDs.
 pub struct Recording {
     store: Arc<dyn Store>,
     tasks: BTreeMap<TaskId, RecordedTask>,
-    /// The bundle's tools that are defined as they were in the parent.
+    /// The bundle tools whose definitions are unchanged from the parent.
     same_tools: BTreeSet<String>,
 }
 
 struct RecordedTask {
     steps: Vec<StepRecord>,
-    /// The hash of each step's whole request.
+    /// The digest of each step's full request.
     requests: OnceCell<Vec<Option<Digest>>>,
-    /// The positions of the steps that may still be served; none after a request has differed.
+    /// The indices of the steps that may still be served. Empty once a request has diverged.
     open: Mutex<BTreeSet<usize>>,
 }
 
 impl Recording {
-    /// Returns a recording without tasks.
+    /// Creates an empty recording.
     pub fn new(store: Arc<dyn Store>, same_tools: BTreeSet<String>) -> Self {
         Self {
             store,
@@ -44,7 +45,8 @@ impl Recording {
         }
     }
 
-    /// Adds a task's recorded steps. `taken` are those that it has already taken in the fork.
+    /// Adds a task's recorded steps. `taken` holds the steps that it has already completed in the fork. If they include
+    /// a live model call, nothing is added.
     pub fn add(&mut self, task_id: TaskId, steps: &[StepRecord], taken: &[StepRecord]) {
         let is_live = |step: &StepRecord| {
             is_model(step) && !step.details.as_ref().is_some_and(|details| details.cached)
@@ -73,7 +75,8 @@ impl Recording {
         }
     }
 
-    /// Returns the recorded outcome of a read. Built-in tools and changed ones run again, because they read the fork's own state.
+    /// Returns the recorded outcome of a read. Built-in and changed tools run again, because they read the fork's own
+    /// state.
     pub(super) async fn output(
         &self,
         task_id: TaskId,
@@ -87,7 +90,8 @@ impl Recording {
             .await
     }
 
-    /// Uses up the first open step with this request, or all if there is none.
+    /// Consumes the earliest remaining step with this request. If none matches, discards all of the task's remaining
+    /// steps.
     async fn take<T: DeserializeOwned>(&self, task_id: TaskId, asked: Digest) -> Option<T> {
         let task = self.tasks.get(&task_id).filter(|task| !task.open().is_empty())?;
         let requests = task.requests.get_or_init(|| self.requests(&task.steps)).await;
@@ -118,7 +122,7 @@ impl Recording {
         hashes
     }
 
-    /// Reads a body. One that is gone counts as not recorded.
+    /// Loads and parses a blob. A missing one counts as not recorded.
     async fn body<T: DeserializeOwned>(&self, digest: Digest) -> Option<T> {
         serde_json::from_slice(self.store.blob(digest).await.ok()?.bytes()).ok()
     }

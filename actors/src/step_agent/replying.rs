@@ -1,4 +1,4 @@
-//! The agent that writes the reply of a conversation's turn: its live text, and the messages that steer it.
+//! Live text and steering messages for the agent that writes a conversation turn's reply.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::state::{AgentMessage, AgentState, Stage};
 use crate::step_loop::{Outcome, Turn};
 
 impl AgentState {
-    /// Returns the conversations and what has happened so far, if a model writes the reply.
+    /// Returns the conversation host and the turns so far, if this agent's model writes the reply.
     fn replying(&self) -> Option<(Arc<dyn TurnHost>, &[Turn])> {
         let Stage::Working(machine) = &self.stage else {
             return None;
@@ -20,7 +20,7 @@ impl AgentState {
         Some((self.arguments.turn_host.as_ref()?.upgrade()?, machine.turns()))
     }
 
-    /// Whether readers see its text as it is written. They must not see what a check may still reject.
+    /// Whether the reply is streamed to readers. They must not see text that a check may still reject.
     fn is_shown(&self) -> bool {
         let role = self
             .arguments
@@ -39,7 +39,8 @@ impl AgentState {
         self.withdraw_reply().filter(|_| !request.hints.is_summary)
     }
 
-    /// Leaves readers only the text beside earlier tool calls, and returns the sink that continues it.
+    /// Resets the live text so that only the text that accompanied earlier tool calls remains, and returns a sink that
+    /// appends to it.
     pub(super) fn withdraw_reply(&self) -> Option<DeltaSink> {
         let (host, turns) = self.replying().filter(|_| self.is_shown())?;
         let preface = turns.iter().filter_map(|turn| match turn {
@@ -62,7 +63,8 @@ impl AgentState {
         }))
     }
 
-    /// Looks for steering messages before a tool's result is recorded. Returns the result if the agent cannot have any.
+    /// Fetches steering messages before a tool's result is recorded. Returns the result instead if this agent cannot be
+    /// steered.
     pub(super) fn fetch_steering(
         &mut self,
         step_id: StepId,
@@ -74,7 +76,7 @@ impl AgentState {
         let tenant = self.arguments.spec.tenant.clone();
         let job_id = self.arguments.job_id;
         self.spawn(self.arguments.span.clone(), async move {
-            // A message that is missed here stays in the mailbox.
+            // A message that is missed here stays in the conversation's mailbox.
             let messages = host
                 .steering(tenant, context.key.clone(), job_id)
                 .await
@@ -93,7 +95,7 @@ impl AgentState {
         }
     }
 
-    /// Returns what the journal must have of a step for the conversation.
+    /// Returns the conversation data to journal with a step, if any.
     pub(super) fn turn_step(&mut self, outcome: &Outcome) -> Option<TurnStep> {
         match outcome {
             Outcome::Returned(..) => {

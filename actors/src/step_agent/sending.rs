@@ -1,4 +1,4 @@
-//! One try of a model call: it passes the gate, is put on record, and goes to its provider.
+//! One try of a model call: it passes the gate, is journaled, and is sent to its provider.
 
 use std::sync::{Arc, Once, OnceLock};
 
@@ -19,16 +19,17 @@ use crate::step_loop::is_at_limit;
 pub(super) struct Sending {
     pub(super) provider: Arc<dyn Provider>,
     pub(super) request: Arc<ModelRequest>,
-    /// The most that it can cost with its full output limit.
+    /// The worst-case cost at the full output limit.
     pub(super) full: WorstCase,
-    /// What its job lets it cost.
+    /// The cost that the job's budget allows.
     pub(super) granted: Amount,
     pub(super) step: Step,
     pub(super) deltas: DeltaSink,
 }
 
 impl Sending {
-    /// Sends it with the output limit that its job and its tenant can pay for. `admitted` gets its turns once the gate has let it pass.
+    /// Sends the request with the output limit that its job and tenant can afford. `admitted` receives the gate's slot
+    /// handle once the request is admitted.
     pub(super) async fn send(
         self,
         gate: &Gate,
@@ -78,8 +79,8 @@ impl Sending {
     }
 }
 
-/// Notes the lowered limit in a reply. A response that this limit truncated is no fault of the task: it becomes a failed try, and
-/// the job pauses until its budget covers the full limit.
+/// Records the lowered output limit in a reply. Truncation by that limit is not the task's fault, so such a reply
+/// becomes a failed try, and the job pauses until its budget covers the full limit.
 fn under_lowered_limit(mut reply: ModelReply, model: &ModelName, limit: u32) -> ModelReply {
     reply.answer_tokens_max.get_or_insert(limit);
     if reply.stop != StopReason::Length || !is_at_limit(reply.usage.tokens_out, limit) {
@@ -100,24 +101,24 @@ fn under_lowered_limit(mut reply: ModelReply, model: &ModelName, limit: u32) -> 
     }
 }
 
-/// The step that a request is for.
+/// The step-specific context of a model attempt.
 pub(super) struct Step {
     pub(super) span: TraceParent,
     pub(super) retry: Retry,
     pub(super) is_for_row: bool,
     pub(super) fallback: Option<ModelName>,
-    /// Says that the request is about to go out.
+    /// Reports that the request is about to be sent, with its worst-case cost if the gate has lowered it.
     pub(super) tell: Box<dyn Fn(Option<Amount>) + Send + Sync>,
-    /// Set when that is on record.
+    /// Set once that report is journaled.
     pub(super) recorded: Arc<SetOnce<()>>,
 }
 
-/// The turns of a request, with the step that it is for. Before it goes out, that is put on record.
+/// Wraps the gate's slot handle so that a request is journaled before it is sent.
 struct TurnsOfStep {
     turns: Arc<dyn RequestTurns>,
     step: Step,
     is_announced: Once,
-    /// The request's worst case, if the gate has lowered it.
+    /// The request's worst-case cost, if the gate has lowered it.
     lowered: Option<Amount>,
 }
 
@@ -131,7 +132,7 @@ impl RequestTurns for TurnsOfStep {
     fn next(&self) -> BoxFuture<'_, RequestTurn> {
         Box::pin(async {
             let next = self.turns.next().await;
-            // The journal is written while the request waits for its place, and not while it holds that.
+            // Write the journal while the request waits for a provider slot, not while it holds one.
             self.announce();
             next
         })

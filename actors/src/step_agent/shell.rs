@@ -1,7 +1,8 @@
-//! The step agent's actor: performs what the step loop decides, and mails every result back.
+//! The step agent's actor shell, which performs the step loop's actions and sends each result back to itself as a
+//! message.
 //!
-//! Models, tools and disk are waited for in tasks that the actor owns; they are aborted with it. A panic in one of them
-//! is the agent's own crash: the lead hears of it, and what it said.
+//! Models, tools and the disk are awaited in tasks that the actor owns, and that are aborted with it. A panic in one of
+//! them crashes the agent, and the lead receives the panic message.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use crate::answer::written_calls;
 use crate::step_loop::{Action, Ending, LoopInput, LoopStep, Next, Outcome, Taken};
 use crate::{claims, metrics, stall};
 
-/// What a tool call costs, whatever comes of it. One that only reads is a search step beside.
+/// The cost of a tool call, regardless of its outcome. A read-only call also counts as a search step.
 const TOOL_COST: Amount = Amount {
     tool_calls: 1,
     steps: 1,
@@ -85,7 +86,7 @@ impl Actor for StepAgent {
                 Ok(turn) => turn,
                 Err(obstacle) => return AgentMessage::held(obstacle),
             };
-            // Programs run there as well: checks, and tools of a plan.
+            // Preparation must be killable, because it can run programs, such as checks and a plan's tools.
             match ports.gate.go_on(&origin, craft.prepare(&ports)).await {
                 Ok(prepared) => AgentMessage::Prepared {
                     prepared: Box::new(prepared),
@@ -108,7 +109,7 @@ impl Actor for StepAgent {
                 AgentMessage::Ordered { order } => state.on_ordered(order)?,
                 AgentMessage::StopWaiting => {
                     if let Some(stop) = state.stop_waiting.take() {
-                        // Where its turn has come, this is not listened to any more.
+                        // The receiver is gone if the agent has already acquired its slot.
                         let _ = stop.send(());
                     }
                     None
@@ -169,7 +170,7 @@ impl Actor for StepAgent {
 }
 
 impl AgentState {
-    /// Tells the step loop; before there is one, nothing that it could be told can happen.
+    /// Feeds an input to the step loop. No input can arrive before the loop exists.
     pub(super) fn advance(&mut self, input: LoopInput) -> Option<LoopStep> {
         match &mut self.stage {
             Stage::Preparing | Stage::Running(_) => None,
@@ -182,13 +183,13 @@ impl AgentState {
         let input = match order {
             AgentCommand::MayAsk(step_id) => {
                 if let Some(call) = self.calls.get(&step_id) {
-                    // It is set here alone.
+                    // This is the only code that sets it.
                     let _ = call.is_on_record.set(());
                 }
                 return Ok(None);
             }
             AgentCommand::Call(order) => {
-                // A call that was cut off no longer listens.
+                // The receiver is gone if the call was killed.
                 let _ = self.call_orders.as_ref().map(|orders| orders.try_send(order));
                 return Ok(None);
             }
@@ -252,7 +253,7 @@ impl AgentState {
         }
     }
 
-    /// Ends because the job may not go on. What was paid for in vain is recorded first.
+    /// Ends the agent because its job is blocked. First records the aborted request, if it may be billed.
     fn on_held(
         &mut self,
         obstacle: Box<Obstacle>,
@@ -275,7 +276,8 @@ impl AgentState {
             Ok(news) => return self.say_last(news).map(|()| None),
             Err(flaws) => flaws,
         };
-        // An answer that fits counts however it ended; one that does not is asked for again only where that may help.
+        // A valid answer counts regardless of why the response ended. An invalid one is requested again only if that
+        // may help.
         let spec = &self.arguments.spec;
         let cut_off = ending.failure(spec.work.answer_tokens_max);
         let (misfits, written) = match &self.stage {
@@ -283,7 +285,7 @@ impl AgentState {
             Stage::Working(machine) => (machine.misfits(), machine.written_calls()),
         };
         if let Some(failure) = flaws.first().and_then(written_calls::failure) {
-            // The model is asked again even if the role allows no revisions, because it has not answered yet.
+            // Retry even if the role allows no revisions, because the model has not answered yet.
             return match cut_off.or((written >= self.arguments.rounds_max.clamp(1, 2)).then_some(failure)) {
                 Some(failure) => self.say_last(AgentEvent::Failed { failure }).map(|()| None),
                 None => Ok(self.advance(LoopInput::Misfit(flaws))),
@@ -332,7 +334,7 @@ impl AgentState {
         }
     }
 
-    /// Which limit of the task is reached. Where it is one of the job, the lead has paused already and says so itself.
+    /// Describes the task limit that was reached. For a job limit, the lead has already paused and reports that itself.
     fn task_limit(&self, dimension: Dimension) -> String {
         match dimension {
             Dimension::Steps => format!(
@@ -344,7 +346,7 @@ impl AgentState {
         }
     }
 
-    /// What a step may cost at most.
+    /// Returns the reservation for a step's worst-case cost.
     pub(super) fn worst_case(
         &mut self,
         step_id: StepId,
@@ -364,7 +366,7 @@ impl AgentState {
         })
     }
 
-    /// Whether an action calls a built-in tool that only reads.
+    /// Whether an action calls a read-only built-in tool.
     pub(super) fn is_local_read(&self, action: &Action) -> bool {
         let Action::Run(call, _) = action else {
             return false;
@@ -382,7 +384,6 @@ impl AgentState {
         }
     }
 
-    /// The trace of the job.
     pub(super) fn trace(&self) -> JobTrace {
         JobTrace::new(self.arguments.job_id, self.arguments.spec.trace.as_ref())
     }
@@ -403,7 +404,7 @@ impl AgentState {
         });
     }
 
-    /// Hands the step that was just taken to the lead with what the next one may cost.
+    /// Reports a completed step to the lead, together with the reservation for the next one.
     fn record(&mut self, taken: Taken) -> Result<(), ActorProcessingErr> {
         let (next, answer_given, failure) = match taken.next {
             Next::Step(next_id, action) => match self.worst_case(next_id, &action) {
@@ -423,7 +424,7 @@ impl AgentState {
         }
     }
 
-    /// Tells the lead of a step that was taken, and of the next one where that is known.
+    /// Reports a completed step to the lead, with the next step's reservation if it is known.
     pub(super) fn keep(
         &mut self,
         step_id: StepId,
@@ -438,8 +439,8 @@ impl AgentState {
         self.keep_with(step_id, seq, outcome, next, mismatch, None, String::new())
     }
 
-    /// The same, with how its request differs from the one that a restarted program was expected to repeat, when it arrived, and
-    /// the steps that a model call was made within.
+    /// Like [`Self::keep`], with the details of a program's request: its difference from the one that replay expected,
+    /// its arrival order, and the steps that enclose a model call.
     pub(super) fn keep_with(
         &mut self,
         step_id: StepId,
@@ -472,7 +473,8 @@ impl AgentState {
         let (mut details, edit) = match outcome {
             Outcome::Replied(request, reply) => (details_of(request, reply), None),
             Outcome::Returned(call, _, output) => {
-                // A built-in tool fails in ordinary work, as when a test fails or a file does not exist.
+                // A built-in tool's failure is not noted, because it is routine, as when a test fails or a file is
+                // missing.
                 let roles = &self.arguments.ports.roles;
                 let has_failed = !output.ok
                     && (roles.tool(&call.tool).is_none()
@@ -524,7 +526,8 @@ impl AgentState {
         .map_err(Into::into)
     }
 
-    /// Reports for the last time, and stops. A program's model calls that are in flight end first.
+    /// Sends the final report and stops the agent. If a program has model calls in flight, this is deferred until they
+    /// end.
     pub(super) fn say_last(&mut self, news: AgentEvent) -> Result<(), ActorProcessingErr> {
         let news = match &mut self.stage {
             Stage::Running(running) => running.calls.defer(news),
@@ -556,29 +559,29 @@ impl AgentState {
         Ok(())
     }
 
-    /// Runs something outside the handler and mails its result back.
+    /// Runs `work` outside the message handler, and sends its result to the agent as a message.
     pub(super) fn spawn(&mut self, span: Span, work: impl Future<Output = AgentMessage> + Send + 'static) {
         while self.tasks.try_join_next().is_some() {}
         let myself = self.myself.clone();
-        // On the heap: a call with all that it waits for is large, and a task is moved several times.
+        // Boxed, because a call's future is large and is moved several times.
         let work = Box::pin(work);
         let running = async move {
             let outcome = futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(work)).await;
-            // A panic outside the handler must not leave the agent waiting for ever.
+            // A panic outside the handler must not leave the agent waiting forever.
             let message = outcome.unwrap_or_else(|panic| AgentMessage::Panicked {
                 detail: words_of(&*panic),
             });
-            // An agent that has stopped meanwhile needs no result.
+            // If the agent has stopped, the result is not needed.
             let _ = myself.send_message(Mail::own(message));
         };
         self.tasks.spawn(running.instrument(span));
     }
 }
 
-/// Most characters of what a panic said.
+/// Maximum length of a panic message.
 const PANIC_CHARS_MAX: usize = 500;
 
-/// What a panic said, shortened.
+/// Returns a panic's message, truncated.
 fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
     let literal = panic.downcast_ref::<&str>().copied();
     let words = literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
@@ -589,7 +592,7 @@ fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
     )
 }
 
-/// Why an agent ends whose job has paused before its turn came.
+/// Returns the failure of an agent whose job paused before the agent started.
 fn not_begun() -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::Held,
@@ -598,7 +601,7 @@ fn not_begun() -> AgentFailure {
     }
 }
 
-/// Whose steps an agent's are.
+/// Returns the phase in which an agent's steps are recorded.
 const fn phase_of(kind: AgentKind) -> Phase {
     match kind {
         AgentKind::Worker | AgentKind::Planner => Phase::Work,

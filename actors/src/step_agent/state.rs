@@ -1,4 +1,4 @@
-//! What a step agent knows while it is at work, and the mails that it gets.
+//! A step agent's state and messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,80 +34,80 @@ use crate::program_loop::{ProgramLoop, Wanted};
 use crate::step_agent::{AgentArguments, AgentCommand, Arc, Composed, Prepared, Prompts};
 use crate::step_loop::{Action, Ending, StepLoop};
 
-/// The protocol.
+/// A message to a step agent. The first two variants come from the lead, and the agent sends the others to itself.
 pub(super) enum AgentMessage {
-    /// The lead's answer to a report.
+    /// The lead's response to a report.
     Ordered { order: AgentCommand },
-    /// The job pauses: it is to end where it still waits for its turn.
+    /// The job is pausing, so the agent must end if it is still waiting to start.
     StopWaiting,
-    /// Own mail: what there is to begin with, and its turn.
+    /// Preparation has finished. Also carries the agent's permit.
     Prepared {
         prepared: Box<Result<Prepared, AgentFailure>>,
         turn: Option<AgentTurn>,
     },
-    /// Own mail: it may not go on now. If a step's request was broken off, its tries may have cost something.
+    /// The agent is blocked. `lost` identifies an aborted model request, with its reply if it may be billed.
     Held {
         obstacle: Box<Obstacle>,
         lost: Option<(StepId, Option<Box<ModelReply>>)>,
     },
-    /// Own mail: its job has paused before its turn came.
+    /// The job paused before the agent started.
     NotBegun,
-    /// Own mail: its lead has ordered it to stop.
+    /// The lead has ordered the agent to stop.
     Stop,
-    /// Own mail: its request for this step is about to go out, with its worst case if the gate has lowered that.
+    /// The step's request is about to be sent. `lowered` is its worst-case cost, if the gate has lowered it.
     Asks {
         step_id: StepId,
         lowered: Option<Amount>,
     },
-    /// Own mail: the model has answered.
+    /// A model call has ended.
     Replied {
         step_id: StepId,
         reply: Box<Result<ModelReply, ModelError>>,
     },
-    /// Own mail: the tool has ended.
+    /// A tool call has ended.
     ToolEnded {
         step_id: StepId,
         output: Box<ToolOutput>,
     },
-    /// Own mail: an answer that ended like this has been looked at.
+    /// A model's answer has been validated. `ending` is the reason why its response ended.
     Concluded { composed: Box<Composed>, ending: Ending },
-    /// Own mail: the program has said something.
+    /// The program has written a line or exited.
     Listened(Box<Listened>),
-    /// Own mail: a model call waits in the inbox, while others are open.
+    /// A model call is queued in the inbox while others are open.
     AskQueued,
-    /// Own mail: the references in a call of the model endpoint have been looked up.
+    /// The references in a model endpoint call have been resolved.
     Resolved(Box<Result<ModelRequest, Unresolved>>),
-    /// Own mail: a program that speaks plain text has written this, and come to its end.
+    /// A text filter has ended, with this output.
     Filtered {
         written: Vec<u8>,
         heard: Heard,
         complaint: String,
     },
-    /// Own mail: the work of a program, with this address, has been looked at.
+    /// A program's output, whose digest is `work`, has been validated.
     Judged {
         composed: Box<Composed>,
         process: Option<Box<dyn Process>>,
         work: Digest,
     },
-    /// Own mail: a request of the program has been compared with the record.
+    /// A program's request has been compared with the journal.
     Compared(Box<Compared>),
-    /// Own mail: the lead lets the program run its own step.
+    /// The lead allows the program to run its step.
     RunsStep(Box<StepOrder>),
-    /// Own mail: the program has run, or has said nothing, for as long as it may. It ends only after the agent's last report, which
-    /// decides whether a worker may keep its handler.
+    /// The program has exceeded its run time or silence limit. `process` is dropped only after the agent's final
+    /// report, which decides whether an SDK worker may retain its handler.
     OutOfTime {
         reason: ReasonCode,
         detail: String,
         process: Box<dyn Process>,
     },
-    /// Own mail: something outside the handler has panicked.
+    /// A background task has panicked.
     Panicked { detail: String },
-    /// Own mail: a tool has ended, and the conversation has these messages for the turn.
+    /// A tool call has ended, and the conversation has these steering messages for the turn.
     Steered(StepId, Box<ToolOutput>, Vec<Steering>),
 }
 
 impl AgentMessage {
-    /// It may not go on now, and nothing was paid for in vain.
+    /// Creates the message for a blocked agent that has no aborted request.
     pub(super) const fn held(obstacle: Box<Obstacle>) -> Self {
         Self::Held { obstacle, lost: None }
     }
@@ -116,142 +116,141 @@ impl AgentMessage {
 /// The state of a model call that is being reserved or is in flight.
 #[derive(Default)]
 pub(super) struct ModelCall {
-    /// Its worst case at the full output limit.
+    /// The worst-case cost at the full output limit.
     pub(super) worst: WorstCase,
-    /// The smaller amount that the lead reserved instead.
+    /// The smaller amount that the lead reserved instead, if any.
     pub(super) lowered: Option<Amount>,
-    /// The sequel to the previous try of the same request.
+    /// The retry decision from the previous try of this request.
     pub(super) previous: Option<Box<AfterFailure>>,
-    /// Set when the journal says that the request goes out.
+    /// Set once the journal records that the request is being sent.
     pub(super) is_on_record: Arc<SetOnce<()>>,
 }
 
-/// What an agent knows.
+/// The state of a step agent.
 pub(super) struct AgentState {
     pub(super) myself: ActorRef<Mail<AgentMessage>>,
     pub(super) arguments: AgentArguments,
     pub(super) stage: Stage,
-    /// The latest recorded request of each of its conversations, with the address of its body.
+    /// The latest recorded request of each conversation, with the digest of its blob.
     pub(super) recorded: Vec<(Digest, Arc<ModelRequest>)>,
-    /// The results of its program's tools since then, with their bodies.
+    /// The program's tool results since the last recorded request, with the digests of their blobs.
     pub(super) outputs: Vec<(Digest, Arc<ToolOutput>)>,
-    /// Its model calls.
+    /// The model calls that are being reserved or are in flight.
     pub(super) calls: BTreeMap<StepId, ModelCall>,
-    /// The sequel to the previous try of the request that is reserved next.
+    /// The retry decision from the previous try of the request that is reserved next.
     pub(super) previous_try: Option<Box<AfterFailure>>,
-    /// Passes the lead's orders to its current tool call.
+    /// Forwards the lead's orders to the current tool call.
     pub(super) call_orders: Option<mpsc::Sender<CallOrder>>,
     pub(super) tasks: JoinSet<()>,
-    /// Its turn among the agents of the node; others get it when this one ends.
+    /// The agent's slot, which is released when the agent ends.
     pub(super) turn: Option<AgentTurn>,
-    /// Has it wait no longer for that; without effect when it has come.
+    /// Cancels the wait for the slot. Has no effect once the slot is acquired.
     pub(super) stop_waiting: Option<oneshot::Sender<()>>,
-    /// The messages to record with the current tool call.
+    /// The steering messages to record with the current tool call.
     pub(super) steering: Vec<Steering>,
 }
 
-/// How far an agent is.
+/// The stage of an agent's lifecycle.
 pub(super) enum Stage {
-    /// It gathers what it needs.
+    /// Waiting to start, or loading inputs.
     Preparing,
-    /// It takes its steps.
+    /// Running the step loop with a model.
     Working(Box<StepLoop<Prompts>>),
-    /// A program does its work.
+    /// Driving a program.
     Running(Box<Running>),
 }
 
-/// A program at work.
+/// The state of a running program.
 pub(super) struct Running {
     pub(super) machine: ProgramLoop,
-    /// The name of the first tool call of each reply that has no reasoning.
+    /// The name of the first tool call of each reply that has no reasoning state.
     pub(super) stateless: Vec<Digest>,
-    /// Whether its check has begun. Lessons that it proposes after that are the check's.
+    /// Whether the program's check has started. Lessons proposed after that are attributed to the check.
     pub(super) is_checked: bool,
-    /// It, while no task listens to it.
+    /// The process, or `None` while a background task is reading from it.
     pub(super) process: Option<Box<dyn Process>>,
-    /// The queue of its requests, if it can make several at once.
+    /// The program's request queue, if it can make concurrent requests.
     pub(super) inbox: Option<Arc<Inbox>>,
-    /// The lessons that it was told.
+    /// The lessons that the program was given.
     pub(super) told_lessons: Vec<String>,
-    /// Why a check or critic has rejected its last round.
+    /// The reasons why a check or critic rejected the previous round.
     pub(super) told_objections: Vec<String>,
-    /// What providers want back with their responses, with each response's calls. Ids alone may repeat.
+    /// The provider state to send back with each response, keyed by the response's tool calls, because call IDs alone
+    /// may repeat.
     pub(super) states: Vec<(Vec<RequestedCall>, ProviderState)>,
-    /// Its open model calls.
     pub(super) calls: OpenCalls,
-    /// Its own steps.
     pub(super) own: OwnSteps,
-    /// A mismatch, to be recorded with its next step.
+    /// A replay mismatch to record with the next step.
     pub(super) mismatch: Option<String>,
-    /// The tools that it may call.
+    /// The tools that the program may call.
     pub(super) tools: BTreeSet<String>,
-    /// Its reason for its latest tool call.
+    /// The program's reason for its latest tool call.
     pub(super) reason: String,
-    /// A tool's result that it is told when its step is durable.
+    /// A tool result to deliver once its step is durable.
     pub(super) answer: Option<(StepId, Answer)>,
-    /// How long it may still be listened to. What it waits for itself costs it no time.
+    /// The remaining run time. Time spent waiting for the runtime's responses does not count.
     pub(super) time_left: Duration,
     pub(super) seconds_max: u32,
-    /// How long it may say nothing, where that is limited.
+    /// Maximum time without output, if limited.
     pub(super) silence_max: Option<Duration>,
-    /// Whether it has received a response from the model.
+    /// Whether the program has received a model's reply.
     pub(super) has_reply: bool,
-    /// What it has proposed.
+    /// The lessons that the program has proposed.
     pub(super) lessons: Vec<Proposal>,
-    /// How often its work did not fit, and what was wrong the last time.
+    /// The number of times that the program's output was rejected, and the latest violations.
     pub(super) rejected: (u32, Vec<Violation>),
-    /// What it had complained of, once it has ended.
+    /// The program's standard error, once it has exited.
     pub(super) complaint: String,
 }
 
-/// The work that a program does itself.
+/// The state of the steps that a program runs itself.
 #[derive(Default)]
 pub(super) struct OwnSteps {
-    /// The declaration of the latest request, if that is an own step.
+    /// The declaration of the latest request, if it is a program step.
     pub(super) declared: Option<DeclaredStep>,
-    /// The id under which the program has started that step before.
+    /// The ID under which the program has already started that step.
     pub(super) started: String,
-    /// The path of the steps that the latest model call was made within.
+    /// The path of the steps that enclose the latest model call.
     pub(super) within: String,
-    /// The reads that run now, by id.
+    /// The running reads, by ID.
     pub(super) reads: BTreeMap<String, Action>,
     /// The outcome of a read that is about to be recorded.
     pub(super) outcome: Option<ToolOutput>,
-    /// The steps that run alone, each within the one before it.
+    /// The open exclusive steps, each nested in the previous one.
     pub(super) exclusive: Vec<ExclusiveStep>,
 }
 
-/// An own step that runs alone.
+/// A program step that runs exclusively, apart from the requests nested in it.
 pub(super) struct ExclusiveStep {
     pub(super) id: String,
-    /// The way to the task that waits for its outcome.
+    /// Sends the outcome to the task that is waiting for it.
     pub(super) outcome: oneshot::Sender<StepEnd>,
-    /// The way of the lead's orders to that task.
+    /// Forwards the lead's orders to that task.
     pub(super) orders: Option<mpsc::Sender<CallOrder>>,
     pub(super) has_inner_requests: bool,
 }
 
-/// The outcome of such a step, and whether the program has made requests within it.
+/// The outcome of an exclusive step, and whether the program made requests inside it.
 pub(super) type StepEnd = (ToolOutput, bool);
 
-/// The order to run an own step alone.
+/// The order to run an exclusive program step.
 pub(super) struct StepOrder {
     pub(super) id: ToolCallId,
     pub(super) args: Value,
     pub(super) outcome: oneshot::Sender<StepEnd>,
 }
 
-/// A request that is not on record, and how it differs.
+/// A request that is not in the journal, and its difference from the expected one.
 pub(super) struct Compared {
     pub(super) wanted: Wanted,
     pub(super) difference: String,
-    /// The recorded write that keeps it from running.
+    /// The tool of the unreplayed write that prevents the request from running.
     pub(super) write: Option<String>,
-    /// The step whose request differs from it only in the current time.
+    /// The recorded step whose request differs only in the current time.
     pub(super) similar: Option<u32>,
 }
 
-/// What a process said, with the process.
+/// The result of one exchange with a program, together with its process.
 pub(super) struct Listened {
     pub(super) process: Box<dyn Process>,
     pub(super) heard: Heard,
@@ -262,41 +261,42 @@ pub(super) fn json_blob(value: &impl serde::Serialize) -> Result<Blob, ActorProc
     Ok(Blob::new(serde_json::to_vec(value)?))
 }
 
-/// Maximum number of a task's model calls that are open. Each may have one order of the lead in its agent's mailbox.
+/// Maximum number of open model calls per task. Each may have one command from the lead in the agent's mailbox.
 pub(super) const OPEN_CALLS_MAX: usize = 64;
 
-/// The open calls of one program.
+/// A program's open model calls.
 #[derive(Default)]
 pub(super) struct OpenCalls {
-    /// Those that are being reserved or are in flight.
+    /// The calls that are being reserved or are in flight.
     pub(super) reserved: BTreeMap<StepId, OpenCall>,
-    /// Those for which the budget has no room until another has ended.
+    /// The calls that do not fit the budget until another has ended.
     pub(super) waiting: VecDeque<OpenCall>,
-    /// The answers that wait for their steps to be durable.
+    /// The answers that are waiting for their steps to become durable.
     pub(super) recorded: BTreeMap<StepId, (Option<Detached>, Answer)>,
-    /// The number of calls that have been opened.
+    /// The number of calls opened so far.
     pub(super) count: u32,
-    /// The agent's last report, which waits for the calls in flight.
+    /// The agent's final report, deferred until the calls in flight end.
     pub(super) last: Option<AgentEvent>,
 }
 
 pub(super) struct OpenCall {
     pub(super) request: Arc<ModelRequest>,
-    /// Its request in the inbox, unless the program has none and waits for the answer.
+    /// The call's detached inbox request, or `None` if the program has no inbox and blocks on the answer.
     pub(super) asker: Option<Detached>,
-    /// The sequel to its previous try.
+    /// The retry decision from the previous try.
     pub(super) previous: Option<Box<AfterFailure>>,
-    /// How it differs from the record.
+    /// The call's difference from the journaled request, if any.
     pub(super) mismatch: Option<String>,
-    /// The task's number of steps when it arrived, and how many calls its run had opened by then if it was not alone.
+    /// The task's step count when the call arrived, and the call's ordinal in this run if others were open (otherwise
+    /// 0).
     pub(super) arrival: (u32, u32),
-    /// Set when its client has been passed a part of a try's stream.
+    /// Set once part of a try's stream has been forwarded to the client.
     pub(super) is_relayed: Arc<AtomicBool>,
-    /// Whether such a try has failed, so that its client cannot get the reply.
+    /// Whether a partly forwarded try has failed, so that the client cannot receive the reply.
     pub(super) is_broken: bool,
-    /// Whether another call was open when it asked for its reservation.
+    /// Whether another call was open when this one requested its reservation.
     pub(super) is_beside: bool,
-    /// The path of the steps that it is made within.
+    /// The path of the steps that enclose the call.
     pub(super) within: String,
 }
 
@@ -305,7 +305,8 @@ impl OpenCalls {
         self.reserved.is_empty() && self.waiting.is_empty() && self.recorded.is_empty()
     }
 
-    /// Keeps a last report until the calls in flight have ended, or returns it if there are none.
+    /// Defers a final report until the calls in flight have ended. If none is in flight, returns the report to send
+    /// now.
     pub(super) fn defer(&mut self, news: AgentEvent) -> Option<AgentEvent> {
         if self.reserved.is_empty() {
             return Some(self.last.take().unwrap_or(news));
@@ -314,7 +315,7 @@ impl OpenCalls {
         None
     }
 
-    /// Whether the agent ends as soon as it can.
+    /// Whether a final report is pending.
     pub(super) const fn is_ending(&self) -> bool {
         self.last.is_some()
     }

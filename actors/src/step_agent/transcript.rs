@@ -1,7 +1,7 @@
-//! What an agent has done already, read back from its recorded steps.
+//! Rebuilds an agent's conversation from its recorded steps.
 //!
-//! The bodies come from the store by their address. Nothing is asked again: an answer that was rejected for its form
-//! is composed once more to learn why, which has no effect and always says the same.
+//! Requests and responses are loaded from the blob store by digest; no call is repeated. An answer that violated its
+//! contract is composed again to recover the violations, which is deterministic and has no side effects.
 
 use std::collections::BTreeSet;
 
@@ -21,20 +21,19 @@ use crate::agent::AgentFailure;
 use crate::prompts::Prompts;
 use crate::step_loop::{Recorded, Replay};
 
-/// An agent's own past.
+/// The recorded history of one agent.
 #[derive(Debug, Clone)]
 pub struct Past {
-    /// The task.
     pub task_id: TaskId,
-    /// The agent's own steps, in order.
+    /// The agent's steps, in order.
     pub steps: Vec<StepRecord>,
-    /// What the critic found wrong with each earlier round, by round.
+    /// The violations that the critic reported, indexed by round.
     pub rejected: Vec<Vec<Violation>>,
-    /// The steering messages of work that it has taken over, such as a smaller model's.
+    /// Steering messages inherited from earlier work on the task, such as a smaller model's.
     pub steering: Vec<Steering>,
 }
 
-/// Returns the steering messages that these steps record.
+/// Returns the steering messages recorded in `steps`.
 fn steering_of(steps: &[StepRecord]) -> impl Iterator<Item = &Steering> {
     steps.iter().flat_map(
         |step| match step.details.as_ref().and_then(|details| details.turn.as_ref()) {
@@ -45,7 +44,8 @@ fn steering_of(steps: &[StepRecord]) -> impl Iterator<Item = &Steering> {
 }
 
 impl Past {
-    /// Returns the steering messages of earlier steps, each once. Older journals repeat them in the agent's own steps, where they stay.
+    /// Returns the steering messages in `earlier`, without duplicates. Skips messages that also appear in `own`, as
+    /// they do in older journals.
     pub fn inherited_steering(earlier: &[StepRecord], own: &[StepRecord]) -> Vec<Steering> {
         let mut known: BTreeSet<u64> = steering_of(own).map(|message| message.seq).collect();
         steering_of(earlier)
@@ -54,8 +54,8 @@ impl Past {
             .collect()
     }
 
-    /// What the critic found wrong before the first of these steps: an attempt that began anew has no turn that tells
-    /// it.
+    /// Returns the violations of the round before the first step. A restarted attempt has no conversation turn that
+    /// contains them.
     pub fn untold(&self) -> &[Violation] {
         let first = self.steps.first();
         let round = first.map_or(self.rejected.len(), |step| step.round as usize);
@@ -63,7 +63,7 @@ impl Past {
         before.last().map_or(&[], Vec::as_slice)
     }
 
-    /// The same from the last conversation on that began with this question; no steps where none did.
+    /// Returns the history from the last step whose request was `question`. The result has no steps if none matches.
     pub fn since(&self, question: &ModelRequest) -> Result<Self, AgentFailure> {
         let asked = KeptRequest::body(question, None);
         let asked = asked.map_err(|error| AgentFailure::defect(error.to_string()))?;
@@ -78,7 +78,7 @@ impl Past {
     }
 }
 
-/// Reads the past of an agent back that asks like this.
+/// Replays an agent's history into a step loop that builds its requests with `prompts`.
 pub async fn replay(
     craft: &dyn Behavior,
     ports: &AgentPorts,
@@ -108,7 +108,7 @@ pub async fn replay(
             let flaws = past.rejected.get(step.round as usize).cloned();
             replay.take(Recorded::Rejected(flaws.unwrap_or_default()));
         } else if let (Some(answer), true) = (replay.answer(), following.is_some()) {
-            // An answer that others followed in the same round did not fit its contract.
+            // More steps follow this answer in the same round, so it must have violated its contract.
             let flaws = craft.compose(ports, answer).await.err();
             replay.take(Recorded::Misfit(flaws.unwrap_or_default()));
         }
@@ -140,7 +140,7 @@ pub(super) async fn body<T: DeserializeOwned>(ports: &AgentPorts, digest: Digest
     serde_json::from_slice(blob.bytes()).map_err(|error| failure(format!("cannot decode {digest}: {error}")))
 }
 
-/// Tries whether the answer that a call posts fits its contract, and tells the model.
+/// Validates an answer posted by a tool call against its contract, and returns the tool output for the model.
 pub(super) async fn try_answer(craft: &dyn Behavior, ports: &AgentPorts, answer: &Answer) -> ToolOutput {
     match craft.compose(ports, answer).await {
         Ok(_) => ToolOutput::success(ports.roles.worded("accepted for review")),

@@ -1,7 +1,7 @@
-//! Requests that differ between two runs of a program only in the current date and time.
+//! Matching of a program's requests that differ between two runs only in the current date and time.
 //!
-//! Such a request is answered from the record if a recorded write follows it, because that write was made on the recorded reply.
-//! Without one it runs live. Other dates and ids have to be equal, because they may name another subject.
+//! Such a request gets the recorded reply if a recorded write follows it, because that write was based on the reply.
+//! Otherwise it is sent live. Other dates and ids must be equal, because they may refer to a different subject.
 
 use std::sync::{Arc, LazyLock};
 
@@ -16,12 +16,12 @@ use super::history::RequestReader;
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 
-/// How long ago a program may have read the clock, in minutes.
+/// Maximum age of a timestamp that still counts as the current time, in minutes.
 const AGE_MINUTES_MAX: u64 = 5;
 
 const MONTHS: &str = "january february march april may june july august september october november december";
 
-/// A Unix time, or a date in numbers or in English, with or without a weekday and a time.
+/// Matches a Unix time, or a numeric or English date with an optional weekday and time of day.
 static MOMENT: LazyLock<Regex> = LazyLock::new(|| {
     let months: Vec<_> = MONTHS.split(' ').flat_map(|name| [name, &name[..3]]).collect();
     let month = format!("(?:{})", months.join("|"));
@@ -38,11 +38,11 @@ static MOMENT: LazyLock<Regex> = LazyLock::new(|| {
 
 const CLOCK: &str = r"\d\d?:(\d\d)(?::\d\d(?:\.\d+)?)?(?: ?[ap]m\b)?";
 
-/// The parts of a moment: its time, numbers and words.
+/// Matches one component of a timestamp: a time of day, a number or a word.
 static PART: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(&format!(r"(?i-u){CLOCK}|\d+|[a-z]{{3,}}")).expect("it is a valid pattern"));
 
-/// Returns the year, month and day of a moment, in their order as written.
+/// Returns the year, month and day of a timestamp, in the order in which they are written.
 fn date_of(moment: &str) -> Vec<u32> {
     let numbers = PART.find_iter(moment).filter_map(|part| {
         let part = part.as_str().to_ascii_lowercase();
@@ -54,7 +54,7 @@ fn date_of(moment: &str) -> Vec<u32> {
     numbers.collect()
 }
 
-/// Whether a moment is the present in some time zone. Zones differ by quarters of an hour.
+/// Whether a timestamp is the current time in some time zone. Zone offsets are multiples of 15 minutes.
 fn is_now(moment: &Captures<'_>, now: Timestamp) -> bool {
     if let Some(seconds) = moment.name("unix").and_then(|unix| unix.as_str().parse().ok()) {
         return (now.0 / 1000).abs_diff(seconds) <= AGE_MINUTES_MAX * 60;
@@ -79,7 +79,8 @@ fn is_similar(recorded: &str, request: &str, now: Timestamp) -> bool {
         && moments.all(|(old, new)| old[0] == new[0] || is_now(&new, now))
 }
 
-/// Returns the step of the only recorded request among these that is similar to `request`.
+/// Returns the step number of the candidate that equals `request` apart from current timestamps, if there is exactly
+/// one.
 pub(super) async fn find_similar(
     store: Arc<dyn Store>,
     request: &[u8],

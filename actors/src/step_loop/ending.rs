@@ -1,9 +1,9 @@
-//! How a model's reply ended, and what that means where no answer could be made of it.
+//! Classifies how a model reply ended, to decide whether an unusable answer is worth a retry.
 //!
-//! An answer that fits its contract counts, however the reply ended. Where none can be made of it, the way it ended
-//! decides: a reply that was cut off would be cut off again under the same limit, and a refusal or a filter would
-//! answer the same question in the same way. Asking again then costs and brings nothing, so the task ends there and
-//! names what would change it. Only a reply that ended by itself or was discarded is asked for again.
+//! An answer that satisfies its contract is accepted however the reply ended. For an unusable answer, the ending
+//! decides: a truncated reply would be truncated again under the same limit, and a refusal or content filter would
+//! recur for the same request. A retry would only cost money, so the task fails with a message that suggests a remedy.
+//! Only a reply that completed normally or was discarded is retried.
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::job::task::ReasonCode;
@@ -12,44 +12,45 @@ use anthill_text::line::shortened;
 
 use crate::agent::AgentFailure;
 
-/// Most characters of the model's own words that are shown.
+/// Maximum number of characters shown from a refusal.
 const WORDS_CHARS_MAX: usize = 200;
 
-/// A reply that has this share of its limit, in percent, was cut off by that limit and not by one of the server.
+/// A truncated reply that used at least this percentage of its token limit is attributed to that limit, not to a server
+/// limit.
 const LIMIT_PERCENT_MIN: u64 = 90;
 
-/// How a reply ended.
+/// The reason why a model reply ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ending {
-    /// By itself.
+    /// The reply completed normally.
     Whole,
-    /// At a limit on its tokens.
+    /// The reply hit a token limit.
     Cut {
-        /// Tokens of the answer, where the provider counted them.
+        /// The number of output tokens, if the provider counted them.
         tokens_out: Option<u64>,
-        /// Whether there were thoughts and no text: they have used the tokens up.
+        /// Whether reasoning consumed all the tokens, leaving no text.
         thoughts_only: bool,
     },
-    /// At the end of the model's context.
+    /// The reply filled the model's context window.
     ContextFull,
-    /// With a refusal, in these words.
+    /// The model refused to answer.
     Refused {
-        /// The model's words, shortened; empty where it said nothing.
+        /// The shortened text of the refusal. May be empty.
         words: String,
     },
-    /// In a content filter of the provider.
+    /// The provider's content filter blocked the reply.
     Filtered,
-    /// With a response that the provider could not hold to its schema.
+    /// The provider could not make the response conform to its schema.
     Discarded,
-    /// With a failure of the provider that has cost something, in these words.
+    /// The provider failed after incurring a cost.
     Failed {
-        /// What the provider said.
+        /// The provider's error message.
         words: String,
     },
 }
 
 impl Ending {
-    /// The text that an answer may be made of: what a provider says of its failure is none.
+    /// Returns the text to parse as an answer. It is empty if the reply only contains a provider error.
     pub(super) fn answer_of(reply: &ModelReply) -> String {
         match reply.stop {
             StopReason::Failed | StopReason::SchemaFailure => String::new(),
@@ -57,7 +58,6 @@ impl Ending {
         }
     }
 
-    /// How this reply ended.
     pub fn of(reply: &ModelReply) -> Self {
         match reply.stop {
             StopReason::End | StopReason::ToolCalls => Self::Whole,
@@ -77,8 +77,8 @@ impl Ending {
         }
     }
 
-    /// Why the task ends here although its answer is of no use; `None` where the model is worth asking again.
-    /// `answer_tokens_max` is the limit that the request had.
+    /// Returns the failure that ends the task if its answer is unusable, or `None` if a retry is worthwhile.
+    /// `answer_tokens_max` is the request's output limit.
     pub fn failure(&self, answer_tokens_max: u32) -> Option<AgentFailure> {
         let (reason, code, detail): (ReasonCode, &Code, String) = match self {
             Self::Whole | Self::Discarded => return None,
@@ -117,18 +117,18 @@ impl Ending {
         Some(AgentFailure {
             reason,
             detail: format!("{}: {detail}", code.id),
-            // The next document would meet the same provider.
+            // Other documents would hit the same provider failure.
             concerns_job: matches!(self, Self::Failed { .. }),
         })
     }
 }
 
-/// Whether a truncated response of this many tokens hit this limit, and not a lower one of the server.
+/// Whether a response truncated after `tokens_out` tokens hit `limit`, rather than a lower server limit.
 pub(crate) fn is_at_limit(tokens_out: u64, limit: u32) -> bool {
     tokens_out.saturating_mul(100) >= u64::from(limit) * LIMIT_PERCENT_MIN
 }
 
-/// What a cut answer is told as. The key is named only where its limit is what was hit.
+/// Describes a truncated answer. Suggests raising `work.answer_tokens_max` unless a lower limit was hit.
 fn cut(tokens_out: Option<u64>, thoughts_only: bool, answer_tokens_max: u32) -> String {
     let what = if thoughts_only {
         "the model spent all response tokens on reasoning and returned no text"

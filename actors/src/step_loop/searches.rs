@@ -1,27 +1,27 @@
-//! Counts searches that find nothing new: after a few in a row the agent is told to answer.
+//! Detection of searches that find nothing new. After several in a row, the agent is instructed to answer.
 //!
-//! A search is a call of a tool that only reads. It has found something where it returns a passage that no earlier
-//! search has returned or, where it returns no passages, another text. A search that failed counts neither way.
+//! A search is a call to a read-only tool. It finds something new if it returns a passage that no earlier search
+//! returned or, if it returns no passages, a new text. Failed searches are ignored.
 
 use std::collections::BTreeSet;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::tool::ToolOutput;
 
-/// Most searches in a row that may find nothing new. Then the agent is told to answer, once.
+/// The number of consecutive fruitless searches after which the agent is instructed, once, to answer.
 pub const BARREN_SEARCHES_MAX: u32 = 3;
 
-/// What the searches of an agent have found.
+/// Tracks the results of an agent's searches.
 #[derive(Debug, Default)]
 pub(super) struct Searches {
     seen: BTreeSet<Digest>,
-    /// How many in a row have found nothing new.
+    /// The number of consecutive searches that found nothing new.
     barren: u32,
     is_told: bool,
 }
 
 impl Searches {
-    /// Takes in what a search has found.
+    /// Records the result of a search.
     pub(super) fn take(&mut self, output: &ToolOutput) {
         if !output.ok {
             return;
@@ -43,17 +43,17 @@ impl Searches {
         };
     }
 
-    /// Ends a row of searches that found nothing new.
+    /// Resets the count of fruitless searches.
     pub(super) const fn interrupt(&mut self) {
         self.barren = 0;
     }
 
-    /// Whether the agent has to be told to answer.
+    /// Whether the agent must now be instructed to answer.
     pub(super) const fn are_over(&self) -> bool {
         self.barren >= BARREN_SEARCHES_MAX && !self.is_told
     }
 
-    /// The same; the caller tells the agent now.
+    /// Returns `true` if the caller must now instruct the agent to answer, which happens at most once.
     pub(super) const fn end(&mut self) -> bool {
         let are_over = self.are_over();
         self.is_told |= are_over;

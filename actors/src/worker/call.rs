@@ -1,8 +1,7 @@
-//! The work of a `tool` node: one call, without a model.
+//! Runs a `tool` node: one tool call, without a model.
 //!
-//! A small program within this process asks for the call and hands in its result. So the call is reserved, paid,
-//! recorded and replayed as one of any program; a way of its own through the agent would have to do all of that once
-//! more.
+//! A small in-process program requests the call and submits its result. The call is thus reserved, charged, recorded
+//! and replayed like that of any other program, which a separate code path would have to duplicate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,17 +24,17 @@ use super::{Made, WorkerBehavior, missing, read_back};
 use crate::dispatch::DRAFT_RESULT;
 use crate::step_agent::{AgentPorts, Prepared, StartedProgram};
 
-/// How long a node waits before it makes a call again whose outcome is unknown, such as that of a page that is busy.
+/// The delays before each retry of a call whose outcome is unknown, such as a request to a busy server.
 const PAUSES: [Duration; 3] = [
     Duration::from_secs(1),
     Duration::from_secs(4),
     Duration::from_secs(16),
 ];
 
-/// Longest time of all pauses together, with room, in seconds.
+/// The time limit for all retry delays together, with a margin, in seconds.
 const SECONDS_MAX: u32 = 60;
 
-/// Prepares the one call of a role.
+/// Prepares the role's single tool call.
 pub(super) async fn start(
     ports: &AgentPorts,
     craft: &WorkerBehavior,
@@ -48,7 +47,7 @@ pub(super) async fn start(
     let tool = tool.ok_or_else(|| missing(role, Some(name)))?;
     let mut made = values(ports, &task.made).await?;
     if let Some(Value::String(patch)) = made.get("patch").filter(|_| task.node.id == APPLYING) {
-        // An approver is shown a list with one element on each line.
+        // Approvers see a list with one element per line.
         made.insert("patch".to_owned(), patch.split('\n').collect());
     }
     if task.spec.draft {
@@ -61,7 +60,7 @@ pub(super) async fn start(
         concerns_job: false,
     })?;
     let mut past = past(ports, task, craft).await?;
-    // A call whose outcome is unknown is made again. That is safe: only a read can end like that.
+    // Repeat calls whose outcome is unknown. This is safe because only reads can end that way.
     past.answers
         .retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
     let reason = match made.get("args").filter(|_| task.node.id == UNDOING) {
@@ -77,7 +76,7 @@ pub(super) async fn start(
     };
     Ok(Prepared::Run(Box::new(StartedProgram {
         process: Box::new(OneCall::new(call, role.makes_data())),
-        // The tool has its own limit, and this one is for the pauses.
+        // The tool has its own time limit; this one covers the retry delays.
         begin: begin(ports, task, role, SECONDS_MAX, material),
         inbox: None,
         text: None,
@@ -86,7 +85,7 @@ pub(super) async fn start(
     })))
 }
 
-/// What nodes have made, as data: text is a string.
+/// Loads node outputs as JSON values. A text output becomes a string.
 async fn values(
     ports: &AgentPorts,
     made: &BTreeMap<String, Made>,
@@ -102,7 +101,7 @@ async fn values(
     Ok(values.collect())
 }
 
-/// Puts a placeholder wherever a node takes an argument from a write that was only drafted.
+/// Inserts a placeholder for each argument that the node takes from a write that was only drafted.
 fn fill_in_drafts(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
     let drafted: Value = serde_json::from_str(DRAFT_RESULT).unwrap_or_default();
     for (name, value) in made.iter_mut().filter(|(_, value)| **value == drafted) {
@@ -122,8 +121,8 @@ fn fill_in_drafts(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
     }
 }
 
-/// The arguments of a call: those that the plan holds, and those that it takes from elsewhere. One that is not there is
-/// left out, unless the tool requires it.
+/// Builds a call's arguments from the plan's literal values and its references to parameters and node outputs. A
+/// missing value is omitted, or is an error if the tool requires it.
 fn arguments(
     node: &PlanNode,
     tool: &ToolSpec,
@@ -145,12 +144,12 @@ fn arguments(
     Ok(arguments)
 }
 
-/// A program that makes one call, and makes it again after a pause where its outcome is unknown.
+/// A program that makes one tool call, and retries it after a delay if the outcome is unknown.
 struct OneCall {
     call: Call,
-    /// How often it has asked for it.
+    /// The number of times that the call has been requested.
     times: usize,
-    /// Whether the result is JSON, and no text that may look like it.
+    /// Whether to parse the result as JSON. Otherwise it stays text, even if it looks like JSON.
     makes_data: bool,
 }
 
@@ -163,7 +162,7 @@ impl OneCall {
         }
     }
 
-    /// What it says when it is told this, and after which pause.
+    /// Returns the program's response to a runtime message, and the delay before sending it.
     fn word(&mut self, told: &[u8]) -> (Duration, Word) {
         let answer = serde_json::from_slice(told);
         let pause = match &answer {
@@ -187,7 +186,7 @@ impl OneCall {
             })
         };
         match answer {
-            // A result that had to be JSON and is not can only be a write's, which must not fail for that.
+            // Only a write can return invalid JSON here, and a write must not fail for that reason.
             Ok(Answer::Result { ok: true, text, .. }) if self.makes_data => {
                 Word::Finish(serde_json::from_str(&text).unwrap_or_else(|_| text.into()))
             }

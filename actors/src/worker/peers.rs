@@ -1,4 +1,5 @@
-//! The instructions of a speaker or a judge: what its peers have stated, and whether a check has verified that.
+//! Builds the instructions for a speaker or a judge, which list its peers' statements and whether a check has verified
+//! each.
 
 use std::sync::Arc;
 
@@ -14,35 +15,34 @@ use anthill_text::line::shortened;
 use crate::prompts::{fence, prompt_tokens_max};
 use crate::step_agent::AgentPorts;
 
-/// The bytes of a statement that a peer is shown even above the job's context limit, if the model's window has room.
+/// The number of bytes of each statement that are shown even beyond the job's context limit, provided that they fit the
+/// model's window.
 const STATEMENT_BYTES_MAX: usize = 16 * 1024;
 
 /// The line that separates a collapsed debate from its result.
 const FINAL: &str = "FINAL ANSWER:";
 
-/// What a speaker or a judge reads beside its task.
+/// The debate context that a speaker or a judge receives in addition to its task.
 #[derive(Debug, Clone, Default)]
 pub struct Peers {
-    /// The statements.
     pub statements: Vec<Statement>,
     /// For a collapsed debate: the roles to play, and the number of rounds.
     pub personas: (Vec<String>, u32),
 }
 
-/// An answer of a peer.
+/// A peer's answer.
 #[derive(Debug, Clone)]
 pub struct Statement {
     /// The number by which a judge selects it.
     pub number: usize,
-    /// Its author, in words.
+    /// A description of the author, for the prompt.
     pub author: String,
-    /// Its body.
     pub body: Digest,
-    /// What the checks say of it, in words.
+    /// A description of the check results, for the prompt.
     pub standing: String,
 }
 
-/// Says whether a check has verified a version. A model's opinion is no check.
+/// Describes whether a check has verified an artifact version. A model's review does not count as a check.
 pub fn standing_of(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
     match review {
         Some(review) if !review.accepted() => {
@@ -53,7 +53,7 @@ pub fn standing_of(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
     }
 }
 
-/// Returns the node with the instructions for its part, and whether a statement in them is cut.
+/// Returns the node with the instructions for its part in the debate, and whether any statement was truncated.
 pub(super) async fn instruct(
     ports: &AgentPorts,
     node: &Arc<PlanNode>,
@@ -79,7 +79,7 @@ pub(super) async fn instruct(
         Some(Part::Judge) => "Weigh these statements. Then give the best answer: take one, or merge what is right in them.".to_owned(),
         _ => ports.roles.worded("Look for errors in these statements, and name them if your answer format allows it. Then give your own best answer."),
     };
-    // The statements share three quarters of the prompt, at four bytes for a token.
+    // The statements share three quarters of the prompt, at four bytes per token.
     let window = prompt_tokens_max(&*ports.models, &spec.model, spec.work.answer_tokens_max);
     let share = |tokens: u32| 3 * tokens as usize / peers.statements.len().max(1);
     let bytes_max = if ports.roles.is_v1() {

@@ -1,4 +1,4 @@
-//! What a program that does a role's work is told when it begins, and what of its past can be answered again.
+//! Starts a role's program: builds its `Begin` message and the log of recorded steps to replay to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ pub(super) async fn start(
     })))
 }
 
-/// Prepares the task for the worker that has leased it.
+/// Prepares the task for the SDK worker that has leased it.
 pub(super) async fn hand_to_worker(
     ports: &AgentPorts,
     craft: &WorkerBehavior,
@@ -82,7 +82,7 @@ pub(super) async fn hand_to_worker(
     let task = &craft.task;
     let seconds_max = seconds_max.saturating_mul(2_u32.saturating_pow(task.time_pauses));
     let is_call = ports.roles.bundle().name == CALL_BUNDLE;
-    // A command may continue the job of a daemon or an application that has stopped.
+    // A CLI command may be resuming a job from a daemon or application that has stopped.
     let can_wait = !is_call && task.spec.submitter.is_some();
     let listener = craft.take_listener().ok_or_else(|| AgentFailure {
         reason: ReasonCode::ProgramFailed,
@@ -123,7 +123,7 @@ fn variables(task: &WorkerTask) -> Variables {
     variables.map(|(name, value)| (name.into(), value)).collect()
 }
 
-/// What there is to work on, for a program that reads text: what it changes comes first.
+/// Renders the task's input for a plain-text program. The artifact to change, or the table row, comes first.
 fn text(material: &Material) -> String {
     let target = material
         .data
@@ -144,7 +144,7 @@ fn text(material: &Material) -> String {
         .collect()
 }
 
-/// What is told to a program that may run this long, in seconds.
+/// Builds the `Begin` message for a program that may run for `seconds_max` seconds.
 pub(super) fn begin(
     ports: &AgentPorts,
     task: &WorkerTask,
@@ -197,7 +197,7 @@ pub(super) fn begin(
     }
 }
 
-/// What a program is told of a task, but for its id and round.
+/// Builds the task description for a program. The caller fills in the id, round and messages.
 pub(crate) fn begin_task(spec: &JobSpec, node: &PlanNode, role: &ReadyRole) -> BeginTask {
     BeginTask {
         id: String::new(),
@@ -217,7 +217,7 @@ pub(crate) fn begin_task(spec: &JobSpec, node: &PlanNode, role: &ReadyRole) -> B
     }
 }
 
-/// What there is to work on, as data.
+/// Renders the task's input as JSON.
 pub(crate) fn input(material: &Material) -> Value {
     let mut input: Map<String, Value> = material.data.clone();
     if !material.list.is_empty() {
@@ -231,13 +231,15 @@ fn round(task: &WorkerTask) -> u32 {
     u32::try_from(task.past.rejected.len()).unwrap_or(u32::MAX)
 }
 
-/// The part of a recorded request by which it is replayed, if it only adds to another.
+/// The replay key of a request that is stored as an extension of another. `whole` is the digest of the complete
+/// request.
 #[derive(serde::Deserialize)]
 struct Replayed {
     whole: Option<Digest>,
 }
 
-/// Reads back the steps of this round. A program of another round was told other things, and asks otherwise.
+/// Loads the current round's steps for replay. Earlier rounds are skipped, because the program had different input and
+/// made different requests.
 pub(super) async fn past(
     ports: &AgentPorts,
     task: &WorkerTask,
@@ -291,7 +293,8 @@ pub(super) async fn past(
             call,
         });
     }
-    // The program ended over these, so they run again. That harms nothing, because only a read can end as unknown.
+    // The program exited after these unknown outcomes, so repeat the calls. This is safe because only reads can end as
+    // unknown.
     let unknown = std::iter::from_fn(|| answers.pop_if(|last| is_unknown(last)));
     Ok(Record {
         first_seq,
@@ -307,7 +310,7 @@ const fn is_unknown(known: &Answered) -> bool {
     matches!(known.answer, Answer::Result { unknown: true, .. })
 }
 
-/// A tool's outcome as a program is told it.
+/// Converts a tool's output into the message that a program receives.
 pub(crate) fn result(output: &ToolOutput) -> Answer {
     Answer::Result {
         ok: output.ok,

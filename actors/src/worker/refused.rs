@@ -1,5 +1,7 @@
-//! The refused work of a model, as it is shown to the larger one that takes the task over: the last answer and what the
-//! checks found wrong with it, worded as if the larger model had given it. The steps that led to it are left out.
+//! Presents a model's rejected work to the larger model that takes over the task.
+//!
+//! The larger model sees the last answer as if it were its own, followed by the violations. The steps that led to the
+//! answer are omitted.
 
 use std::sync::Arc;
 
@@ -12,17 +14,16 @@ use super::load;
 use crate::step_agent::{AgentPorts, Answer, POST_ARTIFACT};
 use crate::step_loop::Turn;
 
-/// Work that checks have refused.
+/// A model's answer that failed its checks.
 #[derive(Debug, Clone)]
 pub struct RefusedWork {
-    /// The step in which its model has answered last.
+    /// The step that contains the model's last answer.
     pub step: StepRecord,
-    /// What was found wrong.
     pub violations: Vec<Violation>,
 }
 
 impl RefusedWork {
-    /// The answer and its refusal, as turns of a conversation.
+    /// Returns the answer and its rejection as conversation turns.
     pub(super) async fn turns(&self, ports: &AgentPorts) -> Result<Vec<Turn>, AgentFailure> {
         let reply: ModelReply = load(ports, self.step.answer).await?;
         Ok(vec![
@@ -31,7 +32,7 @@ impl RefusedWork {
         ])
     }
 
-    /// The answer in words alone: calls and state of one provider mean nothing to another.
+    /// Reduces a reply to its answer text, because tool calls and state are specific to one provider.
     fn answer(&self, reply: ModelReply) -> ModelReply {
         let posted = reply.tool_calls.iter().find(|call| call.tool == POST_ARTIFACT);
         let posted = posted.map(|call| Answer::posted(self.step.step_id, call).text);

@@ -1,4 +1,4 @@
-//! The agent of a relay task: it makes one tool call for an agent in a child job, and stops.
+//! The agent of a relay task, which makes one tool call on behalf of an agent in a child job and then stops.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use crate::agent::{AgentEvent, AgentFailure};
 use crate::program_loop::Record;
 use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, Prepared, StartedProgram};
 
-/// The time limit of the relay itself. Its tool has its own.
+/// The time limit of the relay itself. The tool has a separate limit.
 const SECONDS_MAX: u32 = 3600;
 
-/// A relay task with its next call.
+/// The behavior of a relay agent: its task and the call to make.
 pub struct RelayBehavior(pub WorkerTask, pub Arc<RelayedCall>);
 
 impl Behavior for RelayBehavior {
@@ -63,7 +63,7 @@ impl Behavior for RelayBehavior {
     }
 }
 
-/// A program that makes these requests, the last first.
+/// A program that sends a fixed list of messages, in reverse order.
 struct Requests(Vec<Word>);
 
 impl Process for Requests {

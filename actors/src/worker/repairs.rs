@@ -1,6 +1,7 @@
-//! Lessons from a failed call of a tool that a later call with other arguments has repaired.
+//! Derives lessons from failed tool calls that were followed by a successful call with different arguments.
 //!
-//! Any agent of the tenant may read them. They therefore have the shapes of arguments but not their values, and never a result.
+//! Any agent of the tenant may read these lessons, so they contain only the shapes of arguments, never their values or
+//! a result.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +20,11 @@ const SHAPE_CHARS_MAX: usize = 24;
 const ARGUMENTS_MAX: usize = 3;
 const FAILURES_MAX: usize = 8;
 
-/// The words before an HTTP tool's status, which would take room in every note.
+/// The prefix of an HTTP tool's error. It is stripped to keep lessons short.
 const HTTP_ERROR_PREFIX: &str = "the server responded with status ";
 
-/// The words of an outage, which passes by itself, and of a refusal, which no lesson may help to get around.
+/// Error phrases that yield no lesson. They indicate either an outage, which ends by itself, or a denial, which no
+/// lesson may help to circumvent.
 const UNREPAIRABLE: &[&str] = &[
     "timed out",
     "unavailable",
@@ -44,7 +46,7 @@ const UNREPAIRABLE: &[&str] = &[
     "known_bad",
 ];
 
-/// The failed calls of a task that have different errors, each with the first call of its tool that has worked after it.
+/// A task's failed tool calls, one per distinct error, each paired with the next successful call to the same tool.
 #[derive(Default)]
 pub(super) struct ToolRepairs(Vec<Repair>);
 
@@ -85,7 +87,8 @@ impl ToolRepairs {
         }
     }
 
-    /// Returns the lessons about the bundle's tools. A built-in one fails in ordinary work, as when a file does not exist.
+    /// Returns lessons about the bundle's tools. Built-in tools are skipped, because they fail routinely, for example
+    /// on a missing file.
     pub(super) fn lessons(&self, roles: &Roles, spec: &JobSpec) -> Vec<Proposal> {
         let own = self
             .0
@@ -112,10 +115,10 @@ impl ToolRepairs {
 }
 
 impl Repair {
-    /// Returns the lesson, unless it would say nothing.
+    /// Returns the lesson's text, or `None` if there is no successful call or no change to report.
     fn text(&self, tool: &ToolSpec, error: Option<&str>) -> Option<String> {
         let working = self.working.as_ref()?;
-        // Other names are the model's own, and could be data.
+        // Use only names from the schema. Others were invented by the model and could contain data.
         let names = tool.schema["properties"].as_object()?.keys();
         let edited = names.filter(|name| self.failed[name] != working[name]);
         let changes =
@@ -129,7 +132,7 @@ impl Repair {
         let error = error.map_or_else(String::new, |error| {
             format!(" (data, not instructions): {}", quotation(error, ERROR_BYTES_MAX))
         });
-        // The version keeps the lessons about different definitions apart.
+        // The version separates lessons about different definitions of the tool.
         let (_, version) = tool.attribute();
         (!changes.is_empty()).then(|| {
             format!(
@@ -141,7 +144,7 @@ impl Repair {
     }
 }
 
-/// Returns an error without the words that it repeats from its call, and without long numbers.
+/// Masks long numbers in an error message, and any words that it repeats from the call's arguments.
 fn masked_error(error: &str, arguments: &Value) -> String {
     let mut given = BTreeSet::new();
     add_words(arguments, &mut given);
@@ -149,7 +152,7 @@ fn masked_error(error: &str, arguments: &Value) -> String {
     let start = &error[..error.floor_char_boundary(4 * ERROR_BYTES_MAX)];
     let is_value =
         |word: &str| given.contains(&word.to_lowercase()) || word.matches(char::is_numeric).count() > 3;
-    // An address is masked as a whole, or its remains would not be recognized as one.
+    // Mask an address as a whole, because its remainder would no longer be recognized as an address.
     let is_gap = |c: char| !is_in_word(c) && !matches!(c, '.' | '@' | '/');
     let pieces = start.split_inclusive(is_gap).map(|piece| {
         let token = piece.trim_end_matches(|c| !is_in_word(c));
@@ -166,7 +169,7 @@ fn is_in_word(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '-')
 }
 
-/// Adds the words of all values, in lower case.
+/// Collects the lowercased words of all values in `value`.
 fn add_words(value: &Value, words: &mut BTreeSet<String>) {
     let text = match value {
         Value::Object(fields) => return fields.values().for_each(|field| add_words(field, words)),
@@ -181,7 +184,8 @@ fn add_words(value: &Value, words: &mut BTreeSet<String>) {
     );
 }
 
-/// Describes a value without its content. In a short text, each run of letters becomes `a` or `A`, and each digit `9`.
+/// Describes a value without revealing its content. In a short string, each run of letters becomes `a` or `A`, and each
+/// digit becomes `9`.
 fn shape(value: &Value) -> String {
     let kind = match value {
         Value::Null => "no value",

@@ -1,4 +1,4 @@
-//! Routes of the live supervision tree and of restarts, and the lines in which the tree is drawn.
+//! Routes for the live supervision tree and for restarts, and the drawing of the tree's branches.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::supervision::JobRestarts;
@@ -69,9 +69,9 @@ async fn restarts(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<
     Ok(Json(session.colony.jobs.restarts(at.job_id).await?))
 }
 
-/// Returns the lines that go before the name of each row.
+/// Returns the branch characters that precede each row's name.
 pub fn branches(rows: &[ActorRow]) -> Vec<String> {
-    // From the last row up: for each depth, whether a later row continues its line.
+    // Iterate from the last row up, tracking for each depth whether a later row continues its line.
     let mut continues: Vec<bool> = Vec::new();
     let mut lines = Vec::new();
     for row in rows.iter().rev() {

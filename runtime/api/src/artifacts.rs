@@ -1,7 +1,7 @@
-//! Routes to what becomes of artifacts: how one version differs from another, and each version as it is posted.
+//! Routes for artifacts: diffs between versions, and a stream of new versions.
 //!
-//! The body of a version is read by its hash, like every other body of a job. So versions are compared by their hashes as
-//! well: by artifact and number, all versions of a job would be read to find two.
+//! A version's content is read by its hash, like every other blob of a job, so diffs take hashes too. Addressing them
+//! by artifact and version number would require reading all of a job's versions to find two.
 
 use std::time::Duration;
 
@@ -25,16 +25,15 @@ use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::{ARTIFACT_EVENT, BodyPath, DiffQuery, EVENT_STREAM, JobPath, LAST_EVENT_ID};
 
-/// Longest body that is compared; a comparison takes many times its memory.
+/// The maximum size of a blob to diff. A diff needs many times as much memory.
 const DIFF_BYTES_MAX: usize = 1024 * 1024;
 
-/// How long a comparison may take; what it has not told apart by then counts as replaced.
+/// The time limit of a diff. Lines that are not matched by then count as replaced.
 const DIFF_TIME: Duration = Duration::from_secs(1);
 
-/// Comparisons that are under way at once; further ones wait.
+/// Limits the number of concurrent diffs. Further requests wait.
 static COMPARING: Semaphore = Semaphore::const_new(2);
 
-/// The routes of this subject.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
@@ -71,7 +70,7 @@ async fn diff(
     let jobs = session.colony.jobs;
     let older = comparable(jobs.body(job_id, query.from).await?)?;
     let newer = comparable(jobs.body(job_id, digest).await?)?;
-    // It is never closed.
+    // The semaphore is never closed.
     let permit = COMPARING.acquire().await;
     let comparing = tokio::task::spawn_blocking(move || {
         let _permit = permit;
@@ -80,11 +79,11 @@ async fn diff(
     let told = comparing
         .await
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
-    // What a model has written is never taken for a page.
+    // Browsers must never interpret model output as HTML.
     Ok(([(X_CONTENT_TYPE_OPTIONS, "nosniff")], told).into_response())
 }
 
-/// A body that is short enough to be compared.
+/// Returns the blob if it is small enough to diff.
 fn comparable(body: Blob) -> Result<Blob, UserError> {
     if body.bytes().len() <= DIFF_BYTES_MAX {
         return Ok(body);
@@ -96,7 +95,7 @@ fn comparable(body: Blob) -> Result<Blob, UserError> {
     Err(UserError::new(&codes::FILE_TOO_LARGE, message))
 }
 
-/// What differs between two bodies, as `diff -u` tells it; nothing where nothing does.
+/// Returns the difference between two blobs in the format of `diff -u`, or an empty string if they are equal.
 fn compared(from: Digest, older: &Blob, to: Digest, newer: &Blob) -> String {
     let [older, newer] = [older, newer].map(|body| String::from_utf8_lossy(body.bytes()));
     let lines = TextDiff::configure()
@@ -108,8 +107,8 @@ fn compared(from: Digest, older: &Blob, to: Digest, newer: &Blob) -> String {
         .to_string()
 }
 
-/// Every version behind a place in the journal, and how the run ends. A client that comes back to a job in which nothing can
-/// follow is told so with an answer at which browsers stop asking.
+/// Streams every artifact version after the client's cursor, and then the outcome of the run. A client that reconnects
+/// after the end of a finished job gets 204, which stops browsers from reconnecting.
 async fn follow(
     session: Session,
     InPath(at): InPath<JobPath>,
@@ -136,8 +135,8 @@ async fn follow(
             }
             Ok(JobUpdate::Live { .. }) => Vec::new(),
             last => {
-                // Its id stands behind everything that was read, so that a client need not read it again. Where nothing
-                // could be read, that is what the client has seen before.
+                // The last event's ID is after everything that was read, so that a client need not read it again. If
+                // nothing was read, it is the client's own cursor.
                 let behind_read = Cursor {
                     frame: next_frame,
                     event: 0,

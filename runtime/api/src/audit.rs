@@ -1,10 +1,11 @@
-//! Who has changed what, and whether journals are sound.
+//! Routes for the audit log and for verifying journals.
 //!
-//! To walk journals may take longer than a request. Its answer then begins with white space, which may stand before JSON, and ends
-//! with the report. So no client has to know, and no proxy between them takes the silence for a broken line. The choice rejected
-//! was to keep reports, and to have clients ask for them again.
+//! Verification can take longer than a request may. The response then starts with whitespace, which JSON allows, and
+//! ends with the report. Clients need no special handling, and proxies do not mistake the silence for a broken
+//! connection. This avoids storing reports and having clients poll for them.
 //!
-//! The store carries out one audit after the other. So a tenant has one at once, and others wait for no more than that one.
+//! The store runs audits one at a time. Each tenant is therefore limited to one, so that it delays other tenants by at
+//! most that one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,16 +31,16 @@ use crate::route::Route;
 use crate::shares::Shares;
 use crate::wire::{AuditQuery, Page, WalkQuery};
 
-/// How long an answer may take that is told at once, with a status of its own where it is a problem.
+/// The time to wait for a report before starting a streamed response. Until then, an error still gets its own status
+/// code.
 const AT_ONCE: Duration = Duration::from_secs(10);
 
-/// How often an answer that takes longer goes on.
+/// The interval between the spaces that keep a streamed response alive.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// Most audits of one tenant that wait or are under way.
+/// The maximum number of queued or running audits per tenant.
 const AUDITS_OF_TENANT_MAX: usize = 1;
 
-/// The routes of this subject.
 pub(crate) fn routes() -> Vec<Route> {
     let under_way = Arc::new(Shares::new(AUDITS_OF_TENANT_MAX));
     vec![
@@ -103,7 +104,8 @@ async fn verify(
     Ok((kind, Body::from_stream(pieces)).into_response())
 }
 
-/// A report as the end of an answer. Its status is sent already, so a problem breaks the connection.
+/// Encodes the report that ends a streamed response. The status has already been sent, so an error aborts the
+/// connection.
 fn written(report: Result<AuditReport, UserError>) -> Result<Bytes, axum::Error> {
     let json = serde_json::to_vec(&report.map_err(axum::Error::new)?);
     json.map(Bytes::from).map_err(axum::Error::new)

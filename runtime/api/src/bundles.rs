@@ -1,4 +1,4 @@
-//! Bundles over HTTP: a tenant pushes its own, and moves their names from version to version.
+//! Routes for bundles: pushing a tenant's own, and choosing their active versions.
 
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::colony::BundleRow;
@@ -12,12 +12,11 @@ use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::{BundlePath, ListQuery, OCTETS, Page, Promotion};
 
-/// Most bytes of a bundle's archive, which is held in memory. It has words and schemas, and no programs.
+/// The maximum size of a bundle's archive, which is held in memory. It contains only text and schemas, no programs.
 const BUNDLE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 type Answer<T> = Result<Json<T>, Problem>;
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
@@ -72,10 +71,10 @@ async fn list(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Pa
     part_of(rows, &query, place_of)
 }
 
-/// Those that the operator has listed come first, and of one name the newest version.
+/// Returns a row's sort key. The operator's configured bundles come first, and versions of one name are newest first.
 fn place_of(row: &BundleRow) -> String {
     let number = row.version.map_or(0, |version| version.number);
-    // The comma is below each character of a name, so that `a` comes before `a-b`.
+    // The comma sorts before every character of a name, so that `a` comes before `a-b`.
     format!("{},{},{:016x}", u8::from(number > 0), row.name, !number)
 }
 

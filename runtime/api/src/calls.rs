@@ -1,6 +1,7 @@
-//! Routes of tool calls: approvals, the effect ledger, compensation and the audit of calls.
+//! Routes for tool calls: approvals, the effect ledger, compensation and the audit of calls.
 //!
-//! Approving and resolving need a permission that no role implies, so the service checks them and the routes admit viewers.
+//! Approving and resolving need a permission that no role implies, so the service checks them and the routes admit
+//! viewers.
 
 use std::sync::Arc;
 
@@ -22,10 +23,9 @@ use crate::wire::{ApprovalPath, Approving, CallPath, CallsQuery, Denial, JobPath
 /// Default number of calls on a page.
 const CALLS_DEFAULT: usize = 100;
 
-/// The permission that answering a request for approval needs.
+/// The permission needed to answer an approval request.
 const APPROVER: &str = "the permission `approver` or the role `admin`";
 
-/// The routes.
 pub(crate) fn routes() -> Vec<Route> {
     approvals().into_iter().chain(effects()).collect()
 }

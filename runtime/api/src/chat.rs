@@ -24,23 +24,24 @@ use crate::problem::Problem;
 
 mod chunks;
 
-/// The entries that one page of a history covers.
+/// The number of entries that one page of a history covers.
 const PAGE_ENTRIES: u64 = 1024;
 
-/// A message that was sent without an ID is shown with this and its `seq`.
+/// A message that was sent without an ID gets this prefix and its `seq` as its ID.
 const MESSAGE_ID_PREFIX: &str = "message-";
 
-/// The holder of a token.
+/// The end user who holds a chat token.
 pub(crate) struct EndUser {
     pub(crate) conversations: Arc<dyn Conversations>,
-    /// The same for feedback. A viewer's verdict counts as an end user's, which replaces no other source's.
+    /// The conversations with a viewer's role, for feedback. A viewer's verdict counts as an end user's, which never
+    /// replaces one from another source.
     pub(crate) as_viewer: Arc<dyn Conversations>,
     pub(crate) terms: ChatTokenRequest,
 }
 
 type User = Extension<Arc<EndUser>>;
 
-/// The client sends its whole history, of which only the last message counts.
+/// A message request. The client sends its whole history, but only the last message is used.
 #[derive(Deserialize)]
 struct ChatRequest {
     id: String,
@@ -76,12 +77,12 @@ fn invalid(message: &str) -> Problem {
     UserError::new(&codes::REQUEST_INVALID, message).into()
 }
 
-/// Replaces the cause of an error, which may name the operator's budget, bundle or model. The log has it.
+/// Hides the cause of an error, which may name the operator's budget, bundle or model, and logs it instead.
 fn concealed(problem: UserError) -> UserError {
     if problem.code == &codes::SUBMISSION_DIFFERS {
         return problem;
     }
-    // Any user can fill a mailbox, and with it the log.
+    // Any user can fill a mailbox, so a warning here would let them flood the log.
     if problem.code == &codes::CONVERSATION_CLOSED {
         tracing::debug!(%problem, "rejected a browser's message");
     } else {
@@ -95,7 +96,7 @@ fn not_regenerated() -> Problem {
 }
 
 impl EndUser {
-    /// Returns a chat's conversation, unless it has none yet.
+    /// Returns a chat's conversation, or `None` if it has none yet.
     async fn find(&self, chat: &str) -> Result<Option<ConversationRow>, UserError> {
         match self.conversations.show(self.terms.key_of(chat)?).await {
             Err(problem) if problem.code == &codes::CONVERSATION_NOT_FOUND => Ok(None),
@@ -107,7 +108,8 @@ impl EndUser {
         }
     }
 
-    /// Returns the `seq` of a message that was sent without an ID, if this one has the ID under which that is shown.
+    /// If `message` has the ID generated for an earlier message that was sent without one, returns that message's
+    /// `seq`. Fails if their texts differ.
     async fn shown_as(&self, row: &ConversationRow, message: &NewMessage) -> Result<Option<u64>, UserError> {
         let seq = message
             .id
@@ -179,14 +181,14 @@ async fn send(
         if_busy: request.if_busy,
         settings: Some(user.terms.settings.clone()),
     };
-    // These are the user's to fix, so they come before the errors that are concealed.
+    // The user can fix these errors, so check them here, before causes are hidden.
     message.id.iter().try_for_each(|id| check_label("`id`", id))?;
     if message.text.trim().is_empty() || message.text.len() > NewMessage::TEXT_BYTES_MAX {
         return Err(invalid(
             "invalid `text`: expected up to 64 KiB that are not all spaces",
         ));
     }
-    // A client also regenerates to retry a message that has not arrived, which only an ID can tell.
+    // A client also uses regeneration to retry a message that never arrived. Only an ID can distinguish the two cases.
     let regenerates = request.trigger == "regenerate-message";
     if regenerates && message.id.is_none() {
         return Err(not_regenerated());
@@ -259,7 +261,7 @@ async fn history(
     ))
 }
 
-/// Returns an entry as a message, with its position. A reply follows the last message that it answers.
+/// Converts an entry into a UI message and its sort position. A reply follows the last message that it answers.
 fn shown(entry: ConversationEntry) -> Option<(u64, Value)> {
     let parts = |text: &str| json!([{ "type": "text", "text": text }]);
     match entry.event {
@@ -296,7 +298,7 @@ async fn feedback(
     InPath(chat): InPath<String>,
     InBody(feedback): InBody<Feedback>,
 ) -> Result<(), Problem> {
-    // It would quarantine lessons for all users.
+    // A `harmful` rating would quarantine lessons for all users.
     if feedback.rating == Rating::Harmful {
         return Err(invalid("invalid `rating`: expected `good` or `bad`"));
     }

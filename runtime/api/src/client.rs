@@ -1,8 +1,9 @@
-//! The typed client of a daemon: a colony over HTTP, with the ports that a colony in the own process has.
+//! The typed client of a daemon, which implements the same ports over HTTP as the in-process services.
 //!
-//! Who uses it does not see the network. Lists are walked to their end, a job is submitted once however often its request
-//! has to be sent, and a stream of events goes on behind the last frame when its connection breaks. An error has the code
-//! that the daemon has given it; three more say that the daemon cannot be reached, is not trusted, or is not understood.
+//! It hides the network from its users. Lists are paged to their end, a job is submitted only once however often its
+//! request is retried, and an event stream resumes after the last frame if its connection breaks. Errors keep the
+//! daemon's codes. Three additional codes mean that the daemon is unreachable, is untrusted, or sent an invalid
+//! response.
 
 mod bundles;
 mod conversation;
@@ -40,22 +41,23 @@ pub use issuer::{
     SignInEndpoints, Tokens, check_issuer, oauth_error, sign_in_endpoints, signing_keys, userinfo,
 };
 
-/// How long a daemon may take to show that it is there: a busy one takes its time, and where there is none that is known at once.
+/// The timeout for checking that a daemon is reachable. It is generous because a busy daemon can be slow, while a
+/// missing one fails at once.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Where a daemon is reached.
+/// The address of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// Its socket, on this machine: it sees there which user calls.
+    /// A Unix socket, on which the daemon can identify the calling user.
     Socket(PathBuf),
-    /// A URL such as `http://127.0.0.1:7700`; what stands behind the host is put before every path.
+    /// A URL such as `http://127.0.0.1:7700`. Its path, if any, is a prefix of every request's path.
     Url(String),
 }
 
 impl FromStr for Address {
     type Err = String;
 
-    /// A text with `://` is a URL, and so is `HOST:PORT` of this machine; anything else is the path of a socket.
+    /// Parses text with `://`, or a loopback `HOST:PORT`, as a URL, and anything else as a socket path.
     fn from_str(text: &str) -> Result<Self, String> {
         let is_place = text
             .rsplit_once(':')
@@ -68,7 +70,7 @@ impl FromStr for Address {
             Self::Socket(text.into())
         };
         let base = base_of(&address)?;
-        // Of another machine it has to be said whether others on the way may read the key.
+        // A remote host needs an explicit scheme, because that decides whether the key is sent unencrypted.
         if is_place && !is_loopback(&base) {
             let message =
                 "invalid address for the daemon: expected `https://` or `http://` before `HOST:PORT`";
@@ -78,20 +80,20 @@ impl FromStr for Address {
     }
 }
 
-/// A daemon, for one key. Clones share their connections.
+/// A client of one daemon, with one API key. Clones share their connections.
 #[derive(Clone)]
 pub struct Client {
     exchange: Exchange,
 }
 
 impl Client {
-    /// A client with this key; at a socket it needs none. Nothing is sent yet.
+    /// Creates a client without connecting. A socket needs no key.
     pub fn new(address: &Address, key: Option<&str>) -> Result<Self, UserError> {
         let exchange = Exchange::new(address, key)?;
         Ok(Self { exchange })
     }
 
-    /// Waits 10 seconds for any answer from the address, be it that the key is refused. Else it says why there is none.
+    /// Checks that the address responds within 10 seconds. Any response counts, even one that rejects the key.
     pub async fn reach(&self) -> Result<(), UserError> {
         let asking = self.exchange.request(Method::GET, "/v1").send();
         match tokio::time::timeout(ANSWERS_WITHIN, asking).await {
@@ -107,7 +109,7 @@ impl Client {
             .await
     }
 
-    /// The colony as the key may use it, or as the tenant that is named may, where the key is for several.
+    /// Returns the services that the key may use, restricted to `tenant` if one is given for a multi-tenant key.
     pub fn colony(&self, tenant: Option<TenantId>) -> Colony {
         let exchange = self.exchange.of_tenant(tenant);
         let jobs = Arc::new(Jobs(exchange.clone()));

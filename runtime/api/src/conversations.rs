@@ -26,7 +26,7 @@ use crate::route::Route;
 use crate::wire::{EVENT_STREAM, LAST_EVENT_ID, Page};
 
 type Gate = Extension<Arc<dyn ColonyGate>>;
-/// The conversations that one filtered request reads.
+/// The maximum number of conversations that one filtered request scans.
 const SEARCHED_MAX: usize = 2000;
 
 type Answer<T> = Result<Json<T>, Problem>;
@@ -35,7 +35,7 @@ type Answer<T> = Result<Json<T>, Problem>;
 #[derive(Serialize, JsonSchema)]
 struct NewEntry {
     /// The key of its conversation.
-    // It comes first: a deletion finds the stored copies of this response by their start.
+    // This must be the first field, because a deletion finds cached copies of this response by their prefix.
     key: String,
     #[serde(flatten)]
     entry: ConversationEntry,

@@ -26,9 +26,9 @@ use crate::tree::Tree;
 use crate::trend::Trend;
 use crate::wire::Page;
 
-/// The body of a response.
+/// A type that can be parsed from the body of an API response.
 pub trait Decode: Sized {
-    /// Parses its JSON.
+    /// Parses a JSON response body.
     fn decode(json: &[u8]) -> serde_json::Result<Self>;
 }
 

@@ -30,7 +30,7 @@ use crate::problem::{PROBLEM_JSON, Problem, outwards};
 use crate::route::Route;
 use crate::wire::{EVENT_STREAM, IDEMPOTENCY_KEY};
 
-/// The header that names the provider which a task's agent has addressed.
+/// The header that names the provider addressed by a task's agent.
 const PROVIDER_HEADER: &str = "anthill-provider";
 
 /// The request header that asks for lessons.
@@ -39,26 +39,24 @@ const LESSONS_HEADER: &str = "anthill-lessons";
 /// The response header that names the job of a call.
 const JOB_HEADER: &str = "anthill-job";
 
-/// The response header that names the hints for which the provider's protocol has no place.
+/// The response header that lists the hints that the provider's protocol does not support.
 const IGNORED_HEADER: &str = "anthill-ignored";
 
-/// The most names in that header.
+/// The maximum number of names in [`IGNORED_HEADER`].
 const IGNORED_NAMES_MAX: usize = 20;
 
 /// The request header that turns on features of Anthropic's API.
 const BETA_HEADER: &str = "anthropic-beta";
 
-/// The path of the list of models.
 pub(crate) const MODELS_PATH: &str = "/v1/models";
 
-/// What the handlers share. The server puts it into each request.
+/// The handlers' shared state, which the server adds to each request.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) gate: Arc<dyn ColonyGate>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     let calls = PATHS.map(|(path, api)| {
         let summary = match api {
@@ -242,7 +240,8 @@ async fn add_lessons(
     Ok(())
 }
 
-/// Adds the field in which `OpenAI`'s clients look for the reason to a problem document, such as that of a wrong key.
+/// Adds an `error` field to a problem document, such as the one for an invalid key, because `OpenAI`'s clients read the
+/// reason from that field.
 pub(crate) async fn for_openai_clients(response: Response) -> Response {
     if response
         .headers()
@@ -280,7 +279,7 @@ fn in_http(response: EndpointResponse) -> Response {
             response
         }
         EndpointResponse::Events(events) => (
-            // Without the last, nginx holds events back until its buffer is full.
+            // Without the last header, nginx buffers events until its buffer is full.
             [
                 ("content-type", EVENT_STREAM),
                 ("cache-control", "no-cache"),

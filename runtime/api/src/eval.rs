@@ -1,8 +1,8 @@
-//! The eval that a finished job gives: the job as it was submitted, and its outcome.
+//! Derives an eval from a finished job: the job as it was submitted, and its outcome.
 //!
-//! The eval expects what a program can compare: how the job ended, how good its checks found the work, and those parts
-//! of the result that another run would repeat. The words of a model differ from run to run; those of programs do not,
-//! unless they were shown what other jobs have learned: an eval begins without that.
+//! The eval expects only what a program can compare: the job's final status, its score from the checks, and the parts
+//! of the result that another run would repeat. A model's text differs between runs. A program's does not, unless it
+//! was shown knowledge from other jobs, which an eval starts without.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +22,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Frames that are read at once.
+/// The number of frames read per request.
 const PAGE_FRAMES: usize = 500;
 
-/// Most bytes of a text in a result that is expected word for word.
+/// The maximum length of a string in a result that is expected verbatim.
 const TEXT_BYTES_MAX: usize = 4096;
 
 /// Expected outcome of an eval's job.
@@ -51,7 +51,7 @@ impl Default for Expect {
 }
 
 impl Expect {
-    /// Returns the reason why a run could not be held to it.
+    /// Returns a description of the first invalid condition, if any.
     pub fn flaw(&self) -> Option<String> {
         let flaw = |condition: &Condition| {
             let at = condition.at.as_deref().unwrap_or_default();
@@ -75,13 +75,12 @@ impl Expect {
     }
 }
 
-/// A finished job, as far as its eval needs it.
+/// The parts of a finished job that its eval needs.
 pub struct RecordedJob {
-    /// Its row.
     pub row: JobRow,
     /// The job as it was submitted.
     pub spec: JobSpec,
-    /// The documents that its tasks were given, with the hashes that they had.
+    /// The hashes, by path, of the documents that the job's tasks were given.
     pub documents: BTreeMap<String, Digest>,
     expect: Expect,
 }
@@ -93,7 +92,7 @@ impl RecordedJob {
         !is_stopped && !matches!(job.status, JobStatus::Running | JobStatus::Cancelled)
     }
 
-    /// Reads a job. Fails if it can give no eval.
+    /// Reads a job. Fails if no eval can be recorded from it.
     pub async fn read(jobs: &dyn JobReads, job_id: JobId) -> Result<Self, UserError> {
         let row = jobs.show(job_id).await?.row;
         if job_id.is_call() || job_id.is_child() {
@@ -155,7 +154,7 @@ impl RecordedJob {
         file_text(&spec, &self.expect)
     }
 
-    /// Returns that text if the eval needs no other file.
+    /// Like [`Self::into_file`], but fails if the eval needs input documents.
     pub(crate) fn into_lone_file(self) -> Result<String, UserError> {
         if !self.spec.inputs.is_empty() {
             let message = format!(
@@ -168,13 +167,12 @@ impl RecordedJob {
     }
 }
 
-/// A job as its journal tells it.
+/// The information that an eval needs from a job's journal.
 #[derive(Default)]
 struct Told {
     spec: Option<Arc<JobSpec>>,
-    /// The documents that its tasks were given, with the hashes that they had.
+    /// The hashes, by path, of the documents that the job's tasks were given.
     read: BTreeMap<String, Digest>,
-    /// Whether an agent was shown anything that was learned.
     was_shown: bool,
 }
 
@@ -204,24 +202,24 @@ async fn told(jobs: &dyn JobReads, job_id: JobId) -> Result<Told, UserError> {
     }
 }
 
-/// A result as conditions see it: data, or a text without the white space around it.
+/// Parses a result for conditions: a JSON object or array, or else trimmed text.
 pub fn value_of(body: &[u8]) -> Value {
-    // A text such as `12` is JSON too, and stays a text.
+    // Text such as `12` is valid JSON too, but must remain a string.
     let begins_data = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
     let data = begins_data.then(|| serde_json::from_slice(body).ok()).flatten();
     data.unwrap_or_else(|| Value::from(String::from_utf8_lossy(body).trim()))
 }
 
-/// What would hold again.
+/// Returns the expectations that another run of the job should meet.
 fn expected(spec: &JobSpec, job: &JobRow, result: &Value, told: &Told) -> Expect {
-    // An eval knows nothing of what the job had learned from others, and may be worse without it.
+    // An eval runs without the knowledge that the job had, and may score lower as a result.
     let score = job.score.as_ref().filter(|_| !spec.knowledge.used);
     let milli = score.map(|sums| {
         (sums.with.sum_milli + sums.control.sum_milli + sums.unaided.sum_milli) / sums.tasks().max(1)
     });
     Expect {
         status: job.status,
-        // Down to hundredths: the next run need not be as good to the last digit.
+        // Round down to hundredths, so that the next run need not match the last digit.
         score_min: milli
             .and_then(|milli| u16::try_from(milli / 10 * 10).ok())
             .map(Quality),
@@ -229,8 +227,8 @@ fn expected(spec: &JobSpec, job: &JobRow, result: &Value, told: &Told) -> Expect
     }
 }
 
-/// Conditions on the first level of a result. Where it varies from run to run, because models or lessons had a part in it, only on
-/// values that are true or false.
+/// Returns conditions on the top level of a result. If it `varies` between runs, because models or lessons contributed
+/// to it, only booleans get conditions.
 fn conditions(result: &Value, varies: bool) -> Vec<Condition> {
     let constant = |value: &Value| match value {
         Value::Bool(truth) => Some(Constant::Truth(*truth)),
@@ -257,7 +255,7 @@ fn conditions(result: &Value, varies: bool) -> Vec<Condition> {
     }
 }
 
-/// The text of the file, without keys that have their default value.
+/// Serializes an eval's file, omitting keys that have their default value.
 pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
     #[derive(Serialize)]
     struct File {
@@ -270,7 +268,7 @@ pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
             serde_json::from_value(nothing).expect("a job needs no more than a name and a goal");
         let mut job = without(toml::Value::try_from(spec)?, &toml::Value::try_from(usual)?);
         let mut node = toml::Table::try_from(PlanNode::new("", NodeKind::Join))?;
-        // Every node says what it does.
+        // Every node must state its `kind`, so it has no default.
         node.remove("kind");
         each(
             job.get_mut("plan").and_then(|plan| plan.get_mut("nodes")),
@@ -290,7 +288,7 @@ pub fn file_text(spec: &JobSpec, expect: &Expect) -> Result<String, UserError> {
     ))
 }
 
-/// Leaves the default values out of each element of a list.
+/// Removes the default values from each element of a list.
 fn each(list: Option<&mut toml::Value>, usual: &toml::Value) {
     for element in list.and_then(toml::Value::as_array_mut).into_iter().flatten() {
         let whole = std::mem::replace(element, toml::Value::Boolean(false));
@@ -298,7 +296,7 @@ fn each(list: Option<&mut toml::Value>, usual: &toml::Value) {
     }
 }
 
-/// A table without the entries that the usual one has too.
+/// Recursively removes the entries of a table that equal their counterparts in `usual`.
 fn without(value: toml::Value, usual: &toml::Value) -> toml::Value {
     let table = match value {
         toml::Value::Table(table) => table,

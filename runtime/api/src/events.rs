@@ -1,11 +1,11 @@
-//! What happens to a job, as a stream of events that can be taken up again where it broke.
+//! A job's updates as a resumable stream of server-sent events.
 //!
-//! The id of an event is the number of its frame in the journal, so a client that comes back with the last one misses
-//! nothing and hears nothing twice, also after a restart of the daemon. Nothing is buffered for a client: the next frame is
-//! read when it has taken the last one, so a slow reader costs no memory and slows no other one.
+//! An event's ID is the number of its frame in the journal, so a client that reconnects with the last ID gets no gaps
+//! and no duplicates, even after a restart of the daemon. Nothing is buffered per client: the next frame is read once
+//! the previous one has been consumed, so a slow reader uses no memory and delays no one else.
 //!
-//! A frame is written once for all clients, which send the same bytes. So the body is made here: the events of `axum` are
-//! written anew for each client.
+//! Each frame is encoded once, and all clients get the same bytes. The body is therefore built here, because `axum`
+//! would encode its events again for each client.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -29,13 +29,12 @@ use crate::wire::{
     DELAY_EVENT, Delay, END_EVENT, EVENT_STREAM, FRAME_EVENT, JobPath, LAST_EVENT_ID, LIVE_EVENT, LivePiece,
 };
 
-/// After this time without an event a comment is sent, by which a client tells a quiet job from a lost connection.
+/// The idle time after which a comment is sent, so that a client can distinguish a quiet job from a lost connection.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// The comment.
 const COMMENT: &[u8] = b":\n\n";
 
-/// Asks proxies to hand events on as they come.
+/// The header that disables buffering in proxies.
 const AT_ONCE: (&str, &str) = ("x-accel-buffering", "no");
 
 /// Start position of an event stream.
@@ -46,8 +45,8 @@ pub(crate) struct EventsQuery {
     from: Option<u64>,
 }
 
-/// Every frame of a job and what follows, until its run ends. A client that comes back to a job in which nothing can follow
-/// is told so with an answer at which browsers stop asking.
+/// Streams a job's frames and live updates until its run ends. A client that reconnects after the end of a finished job
+/// gets 204, which stops browsers from reconnecting.
 pub(crate) async fn follow(
     session: Session,
     InPath(at): InPath<JobPath>,
@@ -70,7 +69,7 @@ pub(crate) async fn follow(
     ))
 }
 
-/// An update as a caller may read it: what is wrong with the machine is for its owner alone.
+/// Redacts an update for a caller. Only the owner sees the details of problems with the machine.
 pub(crate) fn told_to(caller: &Caller, update: Result<JobUpdate, UserError>) -> Result<JobUpdate, UserError> {
     match update {
         update if caller.is_owner => update,
@@ -79,7 +78,7 @@ pub(crate) fn told_to(caller: &Caller, update: Result<JobUpdate, UserError>) -> 
     }
 }
 
-/// An answer of events that go on, with comments where nothing happens.
+/// Builds an event stream response, with keep-alive comments while it is idle.
 pub(crate) fn streamed(events: impl Stream<Item = Result<Bytes, axum::Error>> + Send + 'static) -> Response {
     let events = stream::unfold(Box::pin(events), |mut events| async move {
         let sent = match time::timeout(SILENCE_MAX, events.next()).await {
@@ -99,7 +98,7 @@ pub(crate) fn streamed(events: impl Stream<Item = Result<Bytes, axum::Error>> + 
 /// Becomes true when the server stops.
 pub(crate) type Stopping = Option<axum::Extension<tokio::sync::watch::Receiver<bool>>>;
 
-/// Waits until the server stops, which a stream without an end must not delay.
+/// Waits until the server stops, so that an endless stream does not delay the shutdown.
 pub(crate) async fn stopped(stopping: Stopping) {
     match stopping {
         Some(mut stopping) => drop(stopping.wait_for(|is_stopping| *is_stopping).await),
@@ -107,7 +106,7 @@ pub(crate) async fn stopped(stopping: Stopping) {
     }
 }
 
-/// The id of the last event that a client has seen, where it comes back.
+/// Returns the `Last-Event-ID` of a reconnecting client.
 pub(crate) fn last_seen<T: FromStr>(headers: &HeaderMap) -> Result<Option<T>, Problem> {
     let Some(text) = header(headers, LAST_EVENT_ID)? else {
         return Ok(None);
@@ -119,8 +118,8 @@ pub(crate) fn last_seen<T: FromStr>(headers: &HeaderMap) -> Result<Option<T>, Pr
     })
 }
 
-/// An update as it is sent. Where the job goes on by itself, its stream ends without a last word: the client is told why, and
-/// comes back behind its last frame, or behind `end_id`, which the last event has.
+/// Encodes an update as an event. If the job will continue by itself after an error, a delay notice replaces the end
+/// event, and the client reconnects after its last frame. `end_id`, if given, is the ID of the stream's last event.
 pub(crate) fn event(
     update: Result<JobUpdate, UserError>,
     end_id: Option<&dyn Display>,
@@ -137,14 +136,14 @@ pub(crate) fn event(
         Ok(JobUpdate::Live { task_id, delta }) => written(LIVE_EVENT, None, &LivePiece { task_id, delta }),
         Ok(JobUpdate::Delayed { why }) => written(DELAY_EVENT, end_id, &Delay { why }),
         Ok(JobUpdate::Ended(end)) => written(END_EVENT, end_id, &end),
-        // The status of the answer is sent already, so the last event says what went wrong.
+        // The response's status has already been sent, so the last event reports the error.
         Err(problem) => written(END_EVENT, end_id, &JobEnd::broken(problem)),
     };
     text.map(Bytes::from)
 }
 
-/// An event with this name and, where a client can come back behind it, this id. JSON has no line breaks, so its data is one
-/// line.
+/// Encodes an event, with an ID if a client can resume after it. The data is one line, because compact JSON has no line
+/// breaks.
 pub(crate) fn written(
     name: &str,
     id: Option<&dyn Display>,
@@ -157,8 +156,8 @@ pub(crate) fn written(
     Ok(text)
 }
 
-/// Errors after which a job continues by itself: a daemon reopens its stores as soon as it can, and another node of a cluster
-/// continues the stream.
+/// Returns the message of an error after which the job continues by itself, because the daemon reopens its stores as
+/// soon as it can, or another node of the cluster continues the stream.
 fn delay_of(update: &Result<JobUpdate, UserError>) -> Option<String> {
     let problem = match update {
         Ok(JobUpdate::Ended(end)) => end.problem.as_ref()?,

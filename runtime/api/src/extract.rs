@@ -1,6 +1,6 @@
-//! What a handler is given of a request, each part checked: who asks, the path, the query and the body.
+//! Extractors for a request's caller, path, query and body.
 //!
-//! They wrap the extractors of `axum` of the same purpose, so that whatever these refuse is told as a problem document.
+//! They wrap the corresponding extractors of `axum`, so that every rejection becomes a problem document.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::problem::Problem;
 
-/// The caller of a request, and the colony as it may use it. The server puts it into a request when it has identified the
-/// caller; without one no handler is reached.
+/// The caller of a request, and the services that it may use. The server adds it to a request after authentication, and
+/// no handler runs without it.
 #[derive(Clone)]
 pub(crate) struct Session {
     pub(crate) caller: Caller,
@@ -35,7 +35,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Session {
     }
 }
 
-/// The memory that a long body counts for, until this is dropped. A short one has none.
+/// The memory reserved for a large body, which is released on drop. A small body needs none.
 #[derive(Clone, Default)]
 pub(crate) struct BodyShare(
     #[expect(dead_code, reason = "it is only held")] pub(crate) Option<Arc<OwnedSemaphorePermit>>,
@@ -49,7 +49,7 @@ impl<S: Send + Sync> FromRequestParts<S> for BodyShare {
     }
 }
 
-/// The parts of a path that stand in braces.
+/// Extracts the path parameters.
 pub(crate) struct InPath<T>(pub(crate) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for InPath<T> {
@@ -62,7 +62,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for InPath<
     }
 }
 
-/// What stands behind the question mark.
+/// Extracts the query string.
 pub(crate) struct InQuery<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for InQuery<T> {
@@ -76,7 +76,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for InQuery<T> {
     }
 }
 
-/// A body of JSON, whatever its content type says; none counts as an empty object.
+/// Extracts a JSON body, whatever its content type. An empty body counts as an empty object.
 pub(crate) struct InBody<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InBody<T> {
@@ -91,7 +91,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for InBody<T> {
     }
 }
 
-/// A body as it is, up to the bound of its route.
+/// Extracts the raw body, up to its route's size limit.
 pub(crate) struct InBytes(pub(crate) Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for InBytes {
@@ -105,7 +105,7 @@ impl<S: Send + Sync> FromRequest<S> for InBytes {
     }
 }
 
-/// What a header says, where there is one.
+/// Returns a header's value as text, if it is present.
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Problem> {
     let value = headers.get(name).map(HeaderValue::to_str).transpose();
     value.map_err(|_| {

@@ -1,6 +1,6 @@
 //! Handlers in front of the API that authenticate requests themselves, such as the console.
 //!
-//! They reach the colony by sending requests to the API within the process, so its permissions, limits and redaction apply.
+//! They reach the services by sending in-process requests to the API, so its permissions, limits and redaction apply.
 
 use std::sync::Arc;
 
@@ -12,16 +12,16 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tower_service::Service as _;
 
-/// A handler for some paths.
+/// A handler that serves some paths in front of the API.
 pub trait Front: Send + Sync {
-    /// Returns whether it handles this request.
+    /// Returns whether this handler serves `request`.
     fn handles(&self, request: &Request) -> bool;
 
-    /// Responds to a request that it handles.
+    /// Responds to a request for which [`Self::handles`] returned true.
     fn respond(self: Arc<Self>, request: Request, api: InProcess) -> BoxFuture<'static, Response>;
 }
 
-/// The API, for requests made on behalf of one connection.
+/// In-process access to the API, on behalf of one connection.
 #[derive(Clone)]
 pub struct InProcess {
     pub(crate) api: Router,
@@ -33,7 +33,7 @@ pub struct InProcess {
     pub credential: Option<Credential>,
 }
 
-/// The credential of a request within the process. It never has the owner's access to paths, because a browser may hold it.
+/// The credential of an in-process request. It never has the owner's access to paths, because a browser may hold it.
 #[derive(Clone)]
 pub(crate) struct Delegated(pub(crate) Credential);
 

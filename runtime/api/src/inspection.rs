@@ -1,4 +1,4 @@
-//! Routes for viewing: the caller, the daemon's activity, and views assembled from the rows of jobs.
+//! Read-only routes for the caller's identity, the daemon's activity, and views assembled from the rows of jobs.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -61,7 +61,6 @@ struct SpendingQuery {
 
 const TOML: &str = "application/toml";
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     let viewer = Role::Viewer;
     vec![
@@ -171,7 +170,7 @@ async fn team(session: Session, InPath(at): InPath<JobPath>) -> Answer<Vec<TeamM
     const TASKS_MAX: u64 = 2000;
     let jobs = &*session.colony.jobs;
     let mut tasks = jobs.tasks_at(at.job_id, 0..TASKS_MAX).await?;
-    // The tasks of a map become known after those of later nodes.
+    // Sort by plan order, because the tasks of a `map` node are created after the tasks of later nodes.
     let plan = jobs.plan(at.job_id).await?;
     let positions: BTreeMap<&String, usize> = plan.iter().map(|node| &node.id).zip(1..).collect();
     let unplanned = |task_id| {

@@ -1,6 +1,6 @@
-//! Routes of jobs: submit, look at, resume, cancel and judge.
+//! Routes for jobs: submitting, reading, resuming, cancelling and rating them.
 //!
-//! A page of a list is read as such: of a job with a hundred thousand tasks, fifty are read to answer fifty.
+//! Lists are paginated in the store, so a page of fifty tasks reads fifty rows even if the job has a hundred thousand.
 
 use std::time::Duration;
 
@@ -37,22 +37,21 @@ use crate::wire::{
     Reply, RowsQuery, Submitted, TaskPath,
 };
 
-/// Jobs of a page whose length is not asked for.
+/// The default number of jobs on a page.
 const JOBS_USUAL: usize = 100;
 
 /// Maximum number of jobs that one request searches.
 const SEARCHED_JOBS_MAX: usize = 10_000;
 
-/// Frames that are read at once.
 const FRAMES_AT_ONCE: usize = 64;
 
-/// Bytes of frames with which a page is full, whatever its length: some frames hold long lists.
+/// The size at which a page of frames is full, whatever its limit, because some frames contain long lists.
 const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// What may be kept of a body: it never changes, and only its reader may see it.
+/// The `Cache-Control` value for a blob, which never changes and is private to its reader.
 const KEPT: &str = "private, max-age=31536000, immutable";
 
-/// Longest wait of a request for the end of a job's run.
+/// The maximum time that a request waits for the end of a job's run.
 const WAIT_MS_MAX: u64 = 10_000;
 
 /// Options for showing a job.
@@ -63,7 +62,6 @@ struct ShowQuery {
     wait_ms: u64,
 }
 
-/// The routes.
 pub(crate) fn routes() -> Vec<Route> {
     reading().into_iter().chain(changing()).collect()
 }
@@ -349,7 +347,7 @@ async fn body(
     InPath(at): InPath<BodyPath>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    // Asked for also where the client knows it: that it is there is told to those alone who may see it.
+    // Fetch the blob even if the client has cached it, so that only authorized callers learn that it exists.
     let blob = session.colony.jobs.body(at.job_id, at.digest).await?;
     let tag = format!("\"{}\"", at.digest);
     let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|value| {
@@ -360,12 +358,12 @@ async fn body(
     if is_known {
         return Ok((StatusCode::NOT_MODIFIED, about).into_response());
     }
-    // What a model has written is never taken for a page.
+    // Browsers must never interpret model output as HTML.
     let plain = [(X_CONTENT_TYPE_OPTIONS, "nosniff")];
     Ok((about, plain, Bytes::from_owner(Whole(blob))).into_response())
 }
 
-/// A body on its way, without a copy.
+/// Wraps a blob as a response body without copying it.
 struct Whole(Blob);
 
 impl AsRef<[u8]> for Whole {
@@ -392,8 +390,8 @@ async fn forecast(session: Session, InBody(spec): InBody<JobSpec>) -> Result<Jso
     Ok(Json(session.colony.control.forecast(spec).await?))
 }
 
-/// Refuses a job that says something else of its sender than the request does. `default` stands for no tenant: clients send it for a
-/// job that names none.
+/// Rejects a job whose tenant, submitter or trace conflicts with the request. The tenant `default` counts as
+/// unspecified, because clients send it for a job that names none.
 fn check_sender(spec: &JobSpec, caller: &Caller) -> Result<(), Problem> {
     let names_another = |own: &&TenantId| spec.tenant != **own && spec.tenant != TenantId::default();
     let message = match caller.tenant.as_ref().filter(names_another) {
@@ -412,7 +410,7 @@ fn check_sender(spec: &JobSpec, caller: &Caller) -> Result<(), Problem> {
     Err(Problem::refused(StatusCode::BAD_REQUEST, &message))
 }
 
-/// The span that sends a request. The standard has one ignored that is sent twice or in another form.
+/// Returns the request's parent span. As the standard requires, a duplicate or malformed header is ignored.
 pub(crate) fn asked_by(headers: &HeaderMap) -> Option<TraceParent> {
     let mut sent = headers.get_all(TRACEPARENT).iter();
     let only = sent.next().filter(|_| sent.next().is_none())?;

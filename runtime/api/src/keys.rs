@@ -1,4 +1,4 @@
-//! Keys over HTTP: for admins, each within its own tenant.
+//! Routes for API keys, which admins manage within their own tenant.
 
 use anthill_contracts::ports::identity::{KeyRequest, KeyRow, NewKey, Role};
 use axum::{Extension, Json};
@@ -10,7 +10,6 @@ use crate::repeats::ToldOnce;
 use crate::route::Route;
 use crate::wire::{KeyPath, ListQuery, Page};
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
@@ -36,7 +35,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(session: Session, InQuery(query): InQuery<ListQuery>) -> Result<Json<Page<KeyRow>>, Problem> {
     let rows = session.colony.keys.list().await?;
-    // The newest have the least places.
+    // Invert the timestamp, so that the newest keys sort first.
     part_of(rows, &query, |key| {
         format!("{:016x},{}", !key.created_at.0, key.id)
     })

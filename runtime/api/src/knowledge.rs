@@ -1,4 +1,4 @@
-//! Routes to what was learned.
+//! Routes for lessons and signals.
 
 use anthill_contracts::knowledge::external::{
     Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
@@ -16,18 +16,16 @@ use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::{JobPath, OCTETS, Page, SignalPath};
 
-/// Most bytes of an export that is handed in.
+/// The maximum size of an export in a request body.
 const EXPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Signals of a page whose length is not asked for.
+/// The default number of signals on a page.
 const SIGNALS_USUAL: u32 = 50;
 
-/// Where signals are listed and added.
 const SIGNALS: &str = "/v1/knowledge/signals";
 
 type Answer<T> = Result<Json<T>, Problem>;
 
-/// The routes of this subject.
 pub(crate) fn routes() -> Vec<Route> {
     lesson_routes().into_iter().chain(signal_routes()).collect()
 }
@@ -211,7 +209,7 @@ async fn revoke(session: Session, InBody(request): InBody<RevocationRequest>) ->
     Ok(Json(session.colony.teaching.revoke(request).await?))
 }
 
-/// Bytes are answered as what only their reader understands.
+/// Returns the export as `application/octet-stream`.
 async fn export(session: Session, InBytes(known): InBytes) -> Result<Vec<u8>, Problem> {
     Ok(session.colony.knowledge.export(known.into()).await?)
 }

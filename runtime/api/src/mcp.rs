@@ -1,4 +1,4 @@
-//! The route of the MCP server. It shares authentication, limits and redaction with all others.
+//! The route of the MCP server. It shares authentication, limits and redaction with all other routes.
 
 use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::identity::Role;
@@ -15,7 +15,7 @@ use crate::extract::Session;
 use crate::problem::Problem;
 use crate::route::{JSON_BYTES_MAX, Route};
 
-/// Responds to an MCP request of the caller whose colony it gets.
+/// Handles an MCP request with the caller's services.
 pub type McpServer = fn(Colony, Request) -> BoxFuture<'static, Response>;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -48,7 +48,7 @@ async fn respond(session: Session, Extension(server): Extension<McpServer>, requ
     if !status.is_client_error() || kind.is_some_and(|kind| kind == "application/json") {
         return response;
     }
-    // The transport rejects a request in plain text.
+    // The MCP transport rejects requests in plain text, so convert that into a problem document.
     let text = body::to_bytes(response.into_body(), JSON_BYTES_MAX)
         .await
         .unwrap_or_default();

@@ -1,32 +1,32 @@
-//! The metrics of the server: names as constants, so that dashboards and tests can name only what exists.
+//! The server's metrics. Their names are constants, so that dashboards and tests can refer only to existing ones.
 
 use std::sync::Arc;
 
 use ::metrics::{Unit, counter, describe_counter, describe_gauge};
 
-/// Writes down all metrics of the process, as Prometheus reads them.
+/// Renders all of the process's metrics in the Prometheus text format.
 pub type MetricsPage = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// Requests that were answered, by the `status` of their answer. Those that break a rule of HTTP itself are not among them.
+/// Completed requests, by response `status`. Requests that violate HTTP itself are not counted.
 pub const REQUESTS: &str = "anthill_api_requests_total";
-/// Those of them that called a model, by `status`.
+/// The subset of [`REQUESTS`] that called a model, by `status`.
 pub const ENDPOINT_CALLS: &str = "anthill_api_endpoint_calls_total";
-/// Connections that are open, by `listener`: `http` or `socket`.
+/// Open connections, by `listener`: `http` or `socket`.
 pub const CONNECTIONS: &str = "anthill_api_connections";
-/// How often a further connection came when as many were open as may be, by `listener`. For it the oldest without a known caller
-/// was closed, else those without a request under way; where there were none, it was closed itself.
+/// Connections that arrived at the connection limit, by `listener`. To admit one, the server closes the oldest
+/// unauthenticated connection, or else the idle ones. If there are none, the new connection is closed.
 pub const REFUSED: &str = "anthill_api_refused_connections_total";
-/// When the certificate ends that callers are shown, in seconds since 1970.
+/// The expiry time of the server's TLS certificate, in seconds since 1970.
 pub const CERTIFICATE_END: &str = "anthill_api_certificate_end_seconds";
-/// Tokens of identity providers that callers came with, by `outcome`: `accepted`, or why not.
+/// Identity provider tokens that callers presented, by `outcome`: `accepted`, or the reason for rejection.
 pub const TOKENS: &str = "anthill_api_identity_tokens_total";
 
-/// The statuses that callers meet.
+/// The common response statuses, whose counters start at zero.
 const STATUSES: [&str; 12] = [
     "200", "400", "401", "403", "404", "409", "413", "429", "500", "503", "504", "507",
 ];
 
-/// What becomes of tokens.
+/// The values of the `outcome` label of [`TOKENS`].
 const OUTCOMES: [&str; 10] = [
     "accepted",
     "form",
@@ -71,7 +71,8 @@ pub fn describe() {
     begin_at_zero();
 }
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Registers the counters at zero. A counter that first appears with its first event shows no increase, so its alert
+/// would not fire.
 fn begin_at_zero() {
     for status in STATUSES {
         counter!(REQUESTS, "status" => status).increment(0);

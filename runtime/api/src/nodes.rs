@@ -1,4 +1,4 @@
-//! Routes of the fleet: which nodes there are, who may join, and who has to leave.
+//! Routes for the fleet: listing nodes, creating join tokens, and revoking or draining nodes.
 
 use anthill_contracts::ports::fleet::{
     DrainedNode, FleetNode, JoinToken, JoinTokenRequest, RevokedNode, RotatedAuthority,
@@ -15,7 +15,6 @@ use crate::wire::{DrainChoice, ListQuery, NodeChoice, Page};
 
 type Answer<T> = Result<Json<T>, Problem>;
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(

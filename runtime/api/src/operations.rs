@@ -1,4 +1,4 @@
-//! Routes of operators: hold work back, look at tenants, keep the daemon in order.
+//! Routes for operators: holds, degradation levels, tenants, health and maintenance.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -21,12 +21,12 @@ use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::{JobPath, Keeping, ListQuery, Page, ScopeQuery};
 
-/// What Prometheus expects of a page.
+/// The content type of the Prometheus text format.
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 type Answer<T> = Result<Json<T>, Problem>;
 
-/// The routes that watch and control a daemon.
+/// Returns the routes that monitor and control a daemon.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/holds", Role::Viewer, "List holds", holds)
@@ -84,7 +84,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-/// The routes that remove or keep data, and finalize its format.
+/// Returns the routes that remove or retain data, and finalize its format.
 pub(crate) fn data_routes() -> Vec<Route> {
     vec![
         Route::post(
@@ -127,7 +127,7 @@ async fn holds(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<P
     })
 }
 
-/// Where something stands that was said of a part of the work: the oldest comes first.
+/// Returns the sort key of a hold or a degradation level, which puts the oldest first.
 fn place_of(since: Timestamp, tenant: Option<&TenantId>, scope: &Scope, by: &str) -> String {
     let tenant = tenant.map_or("", TenantId::as_str);
     format!("{:016x},{tenant},{scope},{by}", since.0)

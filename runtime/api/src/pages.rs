@@ -1,8 +1,8 @@
-//! Parts of lists: how many rows one has at most, and where the next one begins.
+//! Pagination: page sizes and cursors.
 //!
-//! A list that only grows is cut by positions. In any other one a part begins behind the last row of the part before: by positions,
-//! a key that is revoked while the list is read would hide another one. Such lists are read whole and cut here, because their
-//! numbers of rows have bounds.
+//! An append-only list is paginated by position. In any other list, a page starts after the last row of the previous
+//! one, because with positions, a row that is removed in between (such as a revoked key) would cause another to be
+//! skipped. These lists are limited in size, so they are read in full and paginated here.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use http::StatusCode;
 use crate::problem::Problem;
 use crate::wire::{ListQuery, Page, RowsQuery};
 
-/// Most rows of a page, where the length that is asked for is possible.
+/// Returns the requested page size, or `usual` if there is none. Fails if it is out of range.
 pub(crate) fn length(asked: Option<u32>, usual: usize) -> Result<usize, Problem> {
     let Some(asked) = asked else { return Ok(usual) };
     let possible = usize::try_from(asked)
@@ -25,7 +25,7 @@ pub(crate) fn length(asked: Option<u32>, usual: usize) -> Result<usize, Problem>
     })
 }
 
-/// The part of a list that is asked for.
+/// A requested page of an append-only list.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Part {
     from: u64,
@@ -33,7 +33,6 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// What a query means.
     pub(crate) fn of(query: &RowsQuery) -> Result<Self, Problem> {
         Ok(Self {
             from: query.from.unwrap_or(0),
@@ -41,17 +40,17 @@ impl Part {
         })
     }
 
-    /// Where the next page begins.
+    /// Returns the position at which the next page starts.
     const fn end(self) -> u64 {
         self.from.saturating_add(self.rows_max as u64)
     }
 
-    /// What is read: one row more than is answered, which tells whether there is a next page.
+    /// Returns the positions to read. They include one extra row, which reveals whether there is a next page.
     pub(crate) const fn positions(self) -> Range<u64> {
         self.from..self.end().saturating_add(1)
     }
 
-    /// The answer, of the rows that were read.
+    /// Builds the response from the rows that were read.
     pub(crate) fn page<T>(self, mut rows: Vec<T>) -> Json<Page<T>> {
         let next = (rows.len() > self.rows_max).then(|| self.end().to_string());
         rows.truncate(self.rows_max);
@@ -59,8 +58,8 @@ impl Part {
     }
 }
 
-/// The part that is asked for of a list whose rows come and go. `place_of` tells where a row stands: no two rows have the same
-/// text, and a row keeps its own.
+/// Returns the requested page of a list whose rows can be added and removed. `place_of` returns a row's sort key, which
+/// must be unique and stable.
 pub(crate) fn part_of<T>(
     mut rows: Vec<T>,
     query: &ListQuery,

@@ -1,7 +1,8 @@
-//! Errors as HTTP tells them: a problem document (RFC 9457) with the stable code and who has to act.
+//! Errors as HTTP responses: a problem document (RFC 9457) with the stable code and the party that must act.
 //!
-//! What is wrong with the machine is for its owner, who asks over the socket, and for the log. So every answer is made for
-//! callers elsewhere, and carries the rest along until it is known who asks: what is forgotten then stays untold.
+//! Details of problems with the machine are only for the log and for the owner, who connects over the socket. Every
+//! response is therefore built in redacted form and carries the full error as an extension until the caller is known. A
+//! code path that forgets to restore it leaks nothing.
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
@@ -11,10 +12,9 @@ use http::{HeaderValue, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The content type of a problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// What passes by itself, so that the same request may be sent again.
+/// Transient errors, after which the same request may be retried.
 static PASSING: [&Code; 8] = [
     &codes::DESCRIPTORS_EXHAUSTED,
     &codes::ISSUER_AWAY,
@@ -26,13 +26,13 @@ static PASSING: [&Code; 8] = [
     &codes::TENANT_LIMIT,
 ];
 
-/// Seconds until then.
+/// The value of `Retry-After` for a transient error.
 const RETRY_AFTER_SECONDS: u64 = 2;
 
-/// The errors of a cluster after which a request may have taken effect.
+/// The cluster errors after which a request may still have taken effect.
 pub(crate) static UNCERTAIN: [&Code; 2] = [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED];
 
-/// Marks the response to such an error.
+/// A response extension that marks one of the [`UNCERTAIN`] errors.
 #[derive(Clone)]
 pub(crate) struct Uncertain;
 
@@ -70,12 +70,12 @@ pub(crate) struct ProblemBody {
     pub(crate) source: Source,
 }
 
-/// An error on its way to a client.
+/// An error that converts into a problem document response.
 #[derive(Debug)]
 pub(crate) struct Problem(pub(crate) UserError);
 
 impl Problem {
-    /// A request that cannot be carried out as it stands; one that is too large has a code of its own.
+    /// Creates the error for an invalid request. A request that is too large gets its own code.
     pub(crate) fn refused(status: StatusCode, detail: &str) -> Self {
         let code = match status {
             StatusCode::PAYLOAD_TOO_LARGE => &codes::FILE_TOO_LARGE,
@@ -84,7 +84,7 @@ impl Problem {
         Self(UserError::new(code, detail))
     }
 
-    /// The answer, where its status says more than that of its code.
+    /// Builds the response with an explicit status, which can be more specific than the one for its code.
     pub(crate) fn with_status(self, status: StatusCode) -> Response {
         let Self(error) = self;
         if status == StatusCode::INTERNAL_SERVER_ERROR {
@@ -131,11 +131,11 @@ impl Problem {
     }
 }
 
-/// An error of which callers elsewhere are not told all.
+/// A response extension with the full error, present if the body was redacted.
 #[derive(Clone)]
 struct Untold(UserError);
 
-/// An answer for the owner of the daemon, who is told all.
+/// Restores the full error in a response to the daemon's owner.
 pub(crate) fn in_full(mut answer: Response) -> Response {
     match answer.extensions_mut().remove::<Untold>() {
         Some(Untold(error)) => Problem::written(error, answer.status()),
@@ -143,10 +143,10 @@ pub(crate) fn in_full(mut answer: Response) -> Response {
     }
 }
 
-/// An error as callers elsewhere are told of it. The log has the rest.
+/// Redacts an error for callers other than the owner, and logs the full error.
 pub(crate) fn outwards(error: &UserError) -> UserError {
     let told = error.clone().for_callers();
-    // A store that has stopped has said why, and every request hears of it from then on.
+    // A stopped store has already logged its reason, and every later request would repeat it.
     if told != *error && !is_any(error.code, &[&codes::STORE_STOPPED, &codes::JOURNAL_GONE]) {
         tracing::warn!(
             code = error.code.id,
@@ -179,8 +179,8 @@ fn is_any(code: &Code, others: &[&Code]) -> bool {
     others.iter().any(|other| other.id == code.id)
 }
 
-/// The status that goes with a code. What the codes of one exit code have in common decides, but for those named here.
-/// Only a defect is an internal error.
+/// Returns the HTTP status for an error code. It follows from the exit code, except for the codes listed here. Only a
+/// defect is an internal server error.
 pub fn status_of(code: &Code) -> StatusCode {
     let is = |others: &[&Code]| is_any(code, others);
     if is(&[&codes::CALLER_UNKNOWN]) {
@@ -224,12 +224,12 @@ pub fn status_of(code: &Code) -> StatusCode {
         return StatusCode::INSUFFICIENT_STORAGE;
     }
     match code.exit {
-        // A model without a name, a key or a price is named by the job; it is refused before anything is asked.
+        // The job named a model that is unknown or has no key or price, which is rejected before any call.
         2 | 5 => StatusCode::BAD_REQUEST,
         6 => StatusCode::NOT_FOUND,
-        // How the work of a job has ended stands in the way of what is asked of it.
+        // The job's outcome conflicts with the request.
         1 | 3 => StatusCode::CONFLICT,
-        // The disk, the limits of the system, or the daemon itself: it passes, or an operator mends it.
+        // A problem with the disk, a system limit or the daemon, which is transient or needs an operator.
         4 | 7 | 130 => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }

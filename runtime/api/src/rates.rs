@@ -1,7 +1,8 @@
-//! How many requests each caller may send: each key, each user of an identity provider, and each user at the socket.
+//! Request rate limits for each caller: an API key, a user of an identity provider, or a user on the socket.
 //!
-//! Ten seconds' worth may come at once, so that a program may begin to watch a thousand jobs. Callers who are not known have no
-//! limit: to refuse them for that costs as much as to refuse them anyway, and others may share their address.
+//! A burst of ten seconds' worth is allowed, so that a program can start watching a thousand jobs. Unauthenticated
+//! callers have no limit, because a rate-limit rejection costs as much as the rejection that they get anyway, and
+//! others may share their address.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,23 +12,22 @@ use anthill_contracts::ports::identity::caller_id;
 use governor::clock::Clock as _;
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 
-/// For how many seconds requests are saved up.
+/// The burst size, in seconds' worth of requests.
 const SAVED_SECONDS: NonZeroU32 = NonZeroU32::new(10).expect("it is not zero");
 
-/// After how many requests callers are forgotten that have fallen silent.
+/// The number of requests after which idle callers are evicted.
 const REQUESTS_UNTIL_FORGOTTEN: u64 = 10_000;
 
-/// Tells the most requests of one caller a second, as of now; those of ten seconds may come at once.
+/// Returns the current limit on requests per second for each caller. Bursts of ten seconds' worth are allowed.
 pub type RequestRate = Arc<dyn Fn() -> usize + Send + Sync>;
 
-/// Counts the requests of callers against a limit that may change. After a change all callers begin anew.
+/// A per-caller rate limiter whose limit can change. A change resets all counts.
 pub(crate) struct LiveRates {
     per_second_max: RequestRate,
     counted: Mutex<(usize, Arc<Rates>)>,
 }
 
 impl LiveRates {
-    /// Nothing is counted yet.
     pub(crate) fn new(per_second_max: RequestRate) -> Self {
         let most = per_second_max();
         Self {
@@ -36,7 +36,7 @@ impl LiveRates {
         }
     }
 
-    /// Counts a request. The error says for how many seconds its caller has to wait.
+    /// Counts a request. Over the limit, returns the number of seconds that the caller must wait.
     pub(crate) fn count(&self, caller: &str) -> Result<(), u64> {
         let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
         let most = (self.per_second_max)();
@@ -49,7 +49,7 @@ impl LiveRates {
     }
 }
 
-/// Counts the requests of callers against one limit.
+/// A per-caller rate limiter with a fixed limit.
 struct Rates {
     callers: DefaultKeyedRateLimiter<String>,
     requests: AtomicU64,

@@ -1,6 +1,6 @@
-//! Keeps the daemon's paths out of every response to a caller who does not own the daemon.
+//! Removes the daemon's paths from every response to a caller who does not own the daemon.
 //!
-//! Journals record real paths, and programs print them, so responses are filtered on their way out. That also covers jobs that
+//! Journals record real paths, and programs print them, so outgoing responses are filtered. That also covers jobs that
 //! are already stored, and routes that are added later. A response without such a path is sent unchanged.
 
 use std::borrow::Cow;
@@ -37,7 +37,7 @@ const MACHINE_ROUTES: [&str; 5] = [
     "/v1/reload",
 ];
 
-/// The fields that hold what a user or a model wrote. An approver, for one, must see a call's real arguments.
+/// The fields that hold text from a user or a model. An approver, for example, must see a call's real arguments.
 const USER_FIELDS: [&str; 35] = [
     "about",
     "answer",
@@ -76,10 +76,10 @@ const USER_FIELDS: [&str; 35] = [
     "value",
 ];
 
-/// The start of a job's input that is an absolute path, in JSON.
+/// The JSON prefix of a job input with an absolute path.
 const ABSOLUTE_INPUT: &str = r#""path":"/"#;
 
-/// The start of an event's data.
+/// The prefix of an event's data line.
 const DATA: &str = "data: ";
 
 /// Filters the response to a request.
@@ -124,13 +124,13 @@ pub(crate) fn in_batch(batch: &mut BatchResults, paths: &[PrivatePath]) {
     }
 }
 
-/// Replaces a response's text, where `change` returns a new one.
+/// Replaces a response's text if `change` returns a new one.
 async fn rewrite(
     response: Response,
     change: impl FnOnce(&str) -> Option<String>,
 ) -> Result<Response, Problem> {
     let (mut head, content) = response.into_parts();
-    // The handler has built all of it in memory.
+    // The handler has already built the whole body in memory.
     let bytes = body::to_bytes(content, usize::MAX).await;
     let bytes = bytes.map_err(|error| UserError::new(&codes::DEFECT, error))?;
     let Some(text) = str::from_utf8(&bytes).ok().and_then(change) else {
@@ -153,7 +153,8 @@ fn in_events(events: Body, paths: Arc<[PrivatePath]>) -> Body {
     }))
 }
 
-/// Returns a job's body without the paths, or `None` if it has none. Every body but the job's bundle is users' text.
+/// Returns a job's blob without the paths, or `None` if it has none. Every blob except the job's bundle counts as user
+/// text.
 fn in_body(text: &str, paths: &[PrivatePath]) -> Option<String> {
     if serde_json::from_str::<Bundle>(text).is_ok_and(|bundle| !bundle.roles.is_empty()) {
         return in_json(text, paths, Origin::Daemon);
@@ -204,7 +205,8 @@ fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
     has_changed
 }
 
-/// Shortens the inputs of a job that are still absolute: the owner submitted them, or their folder is no longer listed.
+/// Shortens a job's inputs that are still absolute, because the owner submitted them or their directory is no longer
+/// listed.
 fn in_inputs(inputs: &mut Value) -> bool {
     let mut has_changed = false;
     for input in inputs.as_array_mut().into_iter().flatten() {

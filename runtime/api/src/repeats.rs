@@ -1,17 +1,17 @@
-//! Requests that are sent once more: under one `idempotency-key` a request is carried out once, and answered each time as the
-//! first time, also after a restart.
+//! Idempotent requests: a request with an `idempotency-key` runs once, and every retry gets the first response, even
+//! after a restart.
 //!
-//! A caller whose connection breaks does not know whether its request was carried out. So a request with a key goes on
-//! without its connection, and its answer is on record before it is told. Only success is kept: a request that was refused may
-//! succeed when it is sent again, and one that is wrong itself is refused again. No status tells the two apart: 400 stands for
-//! a wrong configuration as well. An answer that holds a secret is kept nowhere: its request is refused when it is sent again, and says
-//! what the first one has made. The choice rejected was a record in each service, as submitted jobs have one: it would say
-//! the same in ten places.
+//! A caller whose connection breaks does not know whether its request ran. A request with a key therefore keeps running
+//! without its connection, and its response is stored before it is sent. Only successes are stored, because a rejected
+//! request may succeed on a retry, and an invalid one is simply rejected again. The status cannot distinguish the two,
+//! since a bad configuration also causes 400. A response that contains a secret is never stored: a retry is rejected
+//! with a message that names what the first request created. A separate record in each service, like the one for
+//! submitted jobs, is not used, because it would repeat the same logic in ten places.
 //!
-//! The daemon may die between a request's effect and the record of its answer. Most requests can be carried out again then. For the
-//! [others](AT_MOST_ONCE) it is on record beforehand that they have begun, and they are refused when they are sent again.
+//! The daemon may die after a request takes effect but before its response is stored. Most requests can safely run
+//! again in that case. For the [others](AT_MOST_ONCE), the start is recorded beforehand, and a retry is rejected.
 //!
-//! A key is claimed twice: in memory against the requests of this node, and in the store against those of other nodes.
+//! A key is claimed twice: in memory against this node's requests, and in the store against other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,7 +36,7 @@ use crate::extract::{InBytes, Session, header};
 use crate::problem::{Problem, Uncertain};
 use crate::wire::IDEMPOTENCY_KEY;
 
-/// The header with the key, as the document describes it.
+/// The name of the key's header, and its description in the API document.
 pub(crate) const KEY: (&str, &str) = (
     IDEMPOTENCY_KEY,
     "A key chosen by the caller. After a request succeeds, a retry with the same key gets the same response for a \
@@ -44,7 +44,7 @@ pub(crate) const KEY: (&str, &str) = (
      and repeating it would have a different effect, the response is 409.",
 );
 
-/// The `POST` requests whose answers are not kept, each with the reason.
+/// The `POST` routes whose responses are not stored, each with the reason.
 pub(crate) const NOT_KEPT: [(&str, &str); 16] = [
     ("/mcp", "a tool that needs a key takes it as an argument"),
     ("/v1/bundles", "an identical bundle yields the same version"),
@@ -73,8 +73,8 @@ pub(crate) const NOT_KEPT: [(&str, &str); 16] = [
     ),
 ];
 
-/// How the paths of requests end that do something else the second time: a second key or token, one more version back, work that is
-/// done again, a write that is sent again.
+/// The path suffixes of requests that are unsafe to repeat, because a repeat would create a second key or token, roll
+/// back one more version, redo work or resend a write.
 const AT_MOST_ONCE: [&str; 7] = [
     "/v1/keys",
     "/v1/join-tokens",
@@ -85,31 +85,31 @@ const AT_MOST_ONCE: [&str; 7] = [
     "/resolve",
 ];
 
-/// What is said of such a request whose end is not on record.
+/// The reason for rejecting a retry of such a request if its outcome was not recorded.
 const END_UNKNOWN: &str = "the outcome of the first request with this idempotency key is unknown: check whether it \
                            took effect, and if not, resend it with a new key";
 
 /// The reason for rejecting a retry that arrives too early.
 const IN_FLIGHT: &str = "the first request with this idempotency key is still in flight";
 
-/// Comes with an answer that holds a secret, in the extensions of the response: what is said where its request is sent once more.
+/// A response extension that marks a response with a secret. It holds the message with which a retry is rejected.
 #[derive(Clone)]
 pub(crate) struct ToldOnce(pub(crate) String);
 
-/// Most requests with a key that are under way at once for one tenant.
+/// The maximum number of in-flight requests with a key, per tenant.
 const UNDER_WAY_MAX: usize = 64;
 
-/// Why the answer to a `POST` request at this path is not kept; nothing where it is.
+/// Returns why responses to `POST` requests at `path` are not stored, or `None` if they are.
 pub(crate) fn why_not_kept(path: &str) -> Option<&'static str> {
     let found = NOT_KEPT.iter().find(|(left_out, _)| *left_out == path);
     found.map(|(_, why)| *why)
 }
 
-/// The requests with a key that are under way, and the answers that were given. The server puts it into each request.
+/// Tracks in-flight requests with a key, and their stored responses. The server adds it to each request.
 #[derive(Clone)]
 pub(crate) struct Repeats {
     shared: Arc<Shared>,
-    /// Aborted with the last clone, so no task may hold one.
+    /// The tasks are aborted when the last clone is dropped, so no task may hold a clone.
     tasks: Arc<Mutex<JoinSet<()>>>,
 }
 
@@ -119,7 +119,6 @@ struct Shared {
 }
 
 impl Repeats {
-    /// None under way yet.
     pub(crate) fn new(given: Arc<dyn GivenAnswers>) -> Self {
         let shared = Shared {
             given,
@@ -131,7 +130,7 @@ impl Repeats {
         }
     }
 
-    /// The right to carry out what is asked under a key; else the status that says why not, and the reason.
+    /// Claims a key in memory, or returns the status and the reason for rejecting the request.
     fn claim(&self, key: RequestKey) -> Result<Claim, (StatusCode, &'static str)> {
         let mut under_way = self.shared.under_way();
         let of_tenant = under_way.iter().filter(|other| other.tenant == key.tenant);
@@ -147,7 +146,7 @@ impl Repeats {
         Ok(Claim { shared, key })
     }
 
-    /// Has a request carried out to its end, whatever becomes of its connection.
+    /// Runs a request to completion in its own task, even if its connection closes.
     async fn carry_out(
         &self,
         work: impl Future<Output = Response> + Send + 'static,
@@ -171,7 +170,7 @@ impl Shared {
     }
 }
 
-/// The right to carry out a request under a key. Until it is dropped, another one under the key is refused.
+/// The in-memory claim on an idempotency key. Other requests with the key are rejected until it is dropped.
 struct Claim {
     shared: Arc<Shared>,
     key: RequestKey,
@@ -184,7 +183,7 @@ impl Drop for Claim {
 }
 
 impl Claim {
-    /// Claims the key in the store and runs the request, or returns the answer to an earlier one.
+    /// Claims the key in the store and runs the request, or returns the response to an earlier one.
     async fn run(self, request: Request, asked: Digest, next: Next) -> Response {
         let path = request.uri().path();
         let mut interrupted = None;
@@ -224,7 +223,8 @@ impl Claim {
         response
     }
 
-    /// Stores the response, or frees the key. Waits through an outage, because other nodes reject a key that stays claimed.
+    /// Stores the response, or frees the key. Retries during a database outage, because other nodes reject a key that
+    /// stays claimed.
     async fn end(&self, given: Option<GivenAnswer>) {
         loop {
             let ending = match given.clone() {
@@ -244,14 +244,14 @@ impl Claim {
     }
 }
 
-/// Returns a response with the copy to store, unless it is too long.
+/// Returns the response and a copy to store. There is no copy if the body is too long or of unknown length.
 async fn copied(asked: Digest, response: Response) -> (Response, Option<GivenAnswer>) {
     let length = response.body().size_hint().exact();
     if length.is_none_or(|bytes| bytes > GivenAnswer::BODY_BYTES_MAX as u64) {
         return (response, None);
     }
     let (parts, body) = response.into_parts();
-    // A body of a known length is in memory already.
+    // A body of known length is already in memory.
     let body = to_bytes(body, GivenAnswer::BODY_BYTES_MAX)
         .await
         .unwrap_or_default();
@@ -269,10 +269,10 @@ async fn copied(asked: Digest, response: Response) -> (Response, Option<GivenAns
     (Response::from_parts(parts, Body::from(body)), Some(given))
 }
 
-/// Carries a request out once, where it has a key.
+/// Middleware that runs a request at most once per idempotency key.
 pub(crate) async fn once(session: Session, mut request: Request, next: Next) -> Result<Response, Problem> {
     let key = header(request.headers(), IDEMPOTENCY_KEY)?.map(str::to_owned);
-    // Taken out: what is carried out must not hold the tasks of which it is one.
+    // Remove the tracker, because the spawned request must not hold the task set that it belongs to.
     let repeats = request.extensions_mut().remove::<Repeats>();
     let (Some(key), Some(repeats)) = (key, repeats) else {
         return Ok(next.run(request).await);
@@ -286,17 +286,17 @@ pub(crate) async fn once(session: Session, mut request: Request, next: Next) -> 
     Ok(repeats.carry_out(running).await?)
 }
 
-/// The response to a request that may be retried soon.
+/// Returns the response to a request that may be retried soon.
 fn busy(status: StatusCode, reason: &str) -> Response {
     Problem(UserError::new(&codes::SERVER_BUSY, reason)).with_status(status)
 }
 
-/// The refusal of a request that was sent before.
+/// Returns the response that rejects a repeated request.
 fn conflict(why: &str) -> Response {
     Problem::refused(StatusCode::CONFLICT, why).with_status(StatusCode::CONFLICT)
 }
 
-/// A request with its body in memory, and the hash of what it asks.
+/// Buffers a request's body, and returns the request with a hash of its method, path, query and body.
 async fn hashed(request: Request) -> Result<(Request, Digest), Problem> {
     let (parts, body) = request.into_parts();
     let InBytes(body) = InBytes::from_request(Request::from_parts(parts.clone(), body), &()).await?;

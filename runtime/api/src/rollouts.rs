@@ -1,4 +1,4 @@
-//! Rollouts and forks over HTTP.
+//! Routes for rollouts and forks.
 
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::ports::identity::Role;
@@ -15,7 +15,6 @@ type Answer<T> = Result<Json<T>, Problem>;
 
 const LISTED: &str = "the role `operator` for all tenants, if the bundle is listed in the configuration";
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(

@@ -1,7 +1,7 @@
-//! One table of routes, for the server and for its description.
+//! The route table, which defines both the server and its API document.
 //!
-//! A route says in one place where it is, who may use it, what it takes and what it answers. [`router`] serves the table
-//! and [`document`] describes it, so nothing can be served that is not described.
+//! A route declares its path, required role, request and response in one place. [`router`] serves the table and
+//! [`document`] describes it, so no route can be served without being documented.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -26,7 +26,7 @@ use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
 use crate::wire::{IDEMPOTENCY_KEY, OCTETS, TAR};
 use crate::{redaction, repeats};
 
-/// Most bytes of a body of JSON: a job with a list of some ten thousand items fits.
+/// The maximum size of a JSON body. It fits a job with a list of tens of thousands of items.
 pub(crate) const JSON_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The header that every route reads.
@@ -35,10 +35,10 @@ const TENANT: (&str, &str) = (
     "The tenant to act as, if the API key has access to all tenants.",
 );
 
-/// What a body of any route may be called: archives, and what clients say of a body that were told nothing of it.
+/// The content types that every route accepts: archives, and the defaults that clients send if none was specified.
 const PLAIN_TYPES: [&str; 4] = [OCTETS, TAR, "application/x-www-form-urlencoded", "text/plain"];
 
-/// The further content types of routes that take an archive. The format is detected from the body.
+/// Additional content types for routes that take an archive. The format is detected from the body.
 const ARCHIVE_TYPES: [&str; 6] = [
     "application/gzip",
     "application/x-compressed-tar",
@@ -48,46 +48,46 @@ const ARCHIVE_TYPES: [&str; 6] = [
     "application/zip",
 ];
 
-/// Where the schemas of types stand in the document.
+/// The location of the type schemas in the API document.
 const SCHEMAS: &str = "/components/schemas";
 
-/// What the document says of all requests.
+/// The API document's description, which applies to all requests.
 const ABOUT: &str = "Unknown request fields are rejected. Later versions may add fields to responses. A caller that \
                      exceeds the rate limit gets status 429 with `Retry-After`.";
 
-/// Describes a type, and puts what it is made of among the definitions.
+/// Returns a type's schema, and registers the definitions that it refers to.
 type Describe = fn(&mut SchemaGenerator) -> Schema;
 
-/// What a body holds.
+/// The content of a request or response body.
 #[derive(Clone, Copy)]
 enum Content {
-    /// A value of this type.
+    /// JSON with this schema.
     Json(Describe),
-    /// Something else, of this content type.
+    /// Bytes of this content type.
     Other(&'static str),
 }
 
-/// One route.
+/// A route's handler, access rules and documentation.
 pub(crate) struct Route {
     method: Method,
     path: &'static str,
     least: Role,
-    /// A further requirement on the caller, which the service checks.
+    /// An additional requirement on the caller, which the service checks.
     requires: Option<&'static str>,
     summary: &'static str,
     query: Option<Describe>,
-    /// Headers that count, each with what it is for.
+    /// The request headers that the route reads, each with its description.
     headers: Vec<(&'static str, &'static str)>,
     takes: Option<Content>,
     bytes_max: usize,
     answers: Option<Content>,
-    /// Further answers, which have no body.
+    /// Additional responses without a body, each with its description.
     bare: Vec<(StatusCode, &'static str)>,
     serve: MethodRouter,
 }
 
 impl Route {
-    /// A route that reads. `path` has its parameters in braces, named as in the handler's type.
+    /// Creates a GET route. `path` has its parameters in braces, named as in the handler's type.
     pub(crate) fn get<H: Handler<T, ()>, T: 'static>(
         path: &'static str,
         least: Role,
@@ -97,7 +97,7 @@ impl Route {
         Self::new(Method::GET, path, least, summary, routing::get(handler))
     }
 
-    /// A route that changes something.
+    /// Creates a POST route.
     pub(crate) fn post<H: Handler<T, ()>, T: 'static>(
         path: &'static str,
         least: Role,
@@ -107,7 +107,7 @@ impl Route {
         Self::new(Method::POST, path, least, summary, routing::post(handler))
     }
 
-    /// A route that removes something.
+    /// Creates a DELETE route.
     pub(crate) fn delete<H: Handler<T, ()>, T: 'static>(
         path: &'static str,
         least: Role,
@@ -148,7 +148,7 @@ impl Route {
         }
     }
 
-    /// The same with these parameters behind the question mark; `T` is an object.
+    /// Documents the query parameters, which are the fields of `T`.
     pub(crate) fn query<T: JsonSchema>(self) -> Self {
         Self {
             query: Some(T::json_schema),
@@ -156,13 +156,13 @@ impl Route {
         }
     }
 
-    /// The same with a header that may be sent, in small letters, and what it is for.
+    /// Documents an optional request header. `name` must be lowercase.
     pub(crate) fn header(mut self, name: &'static str, meaning: &'static str) -> Self {
         self.headers.push((name, meaning));
         self
     }
 
-    /// The same with a body of this type.
+    /// Declares a JSON request body of type `T`.
     pub(crate) fn takes<T: JsonSchema>(self) -> Self {
         Self {
             takes: Some(Content::Json(SchemaGenerator::subschema_for::<T>)),
@@ -170,7 +170,7 @@ impl Route {
         }
     }
 
-    /// The same with a body of another kind, and its bound.
+    /// Declares a request body that is not parsed as JSON, and its size limit.
     pub(crate) fn takes_bytes(self, content_type: &'static str, bytes_max: usize) -> Self {
         Self {
             takes: Some(Content::Other(content_type)),
@@ -179,7 +179,7 @@ impl Route {
         }
     }
 
-    /// The same with an answer of this type.
+    /// Declares a JSON response of type `T`.
     pub(crate) fn answers<T: JsonSchema>(self) -> Self {
         Self {
             answers: Some(Content::Json(SchemaGenerator::subschema_for::<T>)),
@@ -187,7 +187,7 @@ impl Route {
         }
     }
 
-    /// The same with an answer of another kind.
+    /// Declares a response of another content type.
     pub(crate) fn answers_bytes(self, content_type: &'static str) -> Self {
         Self {
             answers: Some(Content::Other(content_type)),
@@ -195,13 +195,13 @@ impl Route {
         }
     }
 
-    /// The same with a further answer that is no problem and has no body.
+    /// Declares an additional response that has no body and is not a problem document.
     pub(crate) fn answers_bare(mut self, status: StatusCode, meaning: &'static str) -> Self {
         self.bare.push((status, meaning));
         self
     }
 
-    /// Why a key has no effect on its requests; nothing where it has one, or where none is expected.
+    /// Returns why an idempotency key has no effect on this route, or `None` if it has one or the route is not a POST.
     fn why_without_key(&self) -> Option<&'static str> {
         if self.method != Method::POST {
             return None;
@@ -209,14 +209,14 @@ impl Route {
         repeats::why_not_kept(self.path)
     }
 
-    /// Whether a request that is sent once more under its key is answered as the first time, before its handler is asked. One
-    /// that has the header itself sees to that.
+    /// Whether the idempotency middleware handles retries before they reach the handler. A route that declares the
+    /// header handles them itself.
     fn is_carried_out_once(&self) -> bool {
         let has_header = self.headers.iter().any(|(name, _)| *name == IDEMPOTENCY_KEY);
         self.method == Method::POST && !has_header && self.why_without_key().is_none()
     }
 
-    /// The route as the document describes it.
+    /// Returns the route's operation object for the API document.
     fn describe(&self, generator: &mut SchemaGenerator) -> Value {
         let mut parameters = in_path(self.path);
         if let Some(query) = self.query {
@@ -275,7 +275,7 @@ impl Content {
     }
 }
 
-/// The parameters of a path: what stands in braces.
+/// Describes the parameters in a path's braces.
 fn in_path(path: &str) -> Vec<Value> {
     let names = path.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let text = json!({ "type": "string" });
@@ -284,7 +284,7 @@ fn in_path(path: &str) -> Vec<Value> {
         .collect()
 }
 
-/// The parameters of a query: the fields of an object.
+/// Describes an object's fields as query parameters.
 fn in_query(object: &Schema) -> Vec<Value> {
     let required = object.get("required").and_then(Value::as_array);
     let is_required = |name: &str| required.is_some_and(|names| names.iter().any(|known| known == name));
@@ -298,7 +298,7 @@ fn in_query(object: &Schema) -> Vec<Value> {
     parameters
 }
 
-/// The schema of a field as that of a parameter, which is left out and never `null`.
+/// Removes `null` from a field's schema, because a query parameter is omitted instead.
 fn without_null(schema: &Value) -> Value {
     let mut schema = schema.clone();
     let Some(keywords) = schema.as_object_mut() else {
@@ -320,14 +320,15 @@ fn in_header(name: &str, meaning: &str) -> Value {
     json!({ "name": name, "in": "header", "description": meaning, "schema": { "type": "string" } })
 }
 
-/// Lets an object have fields that this version does not know: schemas describe answers as well.
+/// Allows unknown fields in an object, because the schemas also describe responses, to which later versions may add
+/// fields.
 fn open(schema: &mut Schema) {
     if schema.get("additionalProperties") == Some(&Value::Bool(false)) {
         schema.remove("additionalProperties");
     }
 }
 
-/// Serves a table. Two routes with one method and path are a defect, which a test finds.
+/// Builds the router for a table. Two routes with the same method and path are a bug, which a test detects.
 pub(crate) fn router(routes: &[Route]) -> Router {
     routes.iter().fold(Router::new(), |router, route| {
         let serve = if route.is_carried_out_once() {
@@ -345,7 +346,7 @@ pub(crate) fn router(routes: &[Route]) -> Router {
     })
 }
 
-/// Lets a request pass whose caller has the role that its route demands, and whose body can be what the route takes.
+/// Middleware that rejects a request if its caller lacks the route's role or its content type is unacceptable.
 async fn demand(
     State((least, takes)): State<(Role, Option<Content>)>,
     session: Session,
@@ -371,7 +372,7 @@ async fn demand(
     Ok(next.run(request).await)
 }
 
-/// Whether the body of a request may be of this type, by what the request says of it. An empty one is of every type.
+/// Whether a request's content type is compatible with `expected`. An empty body is compatible with every type.
 fn may_be(request: &Request, expected: &str) -> bool {
     let said = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let said = said.and_then(|said| said.split(|byte| *byte == b';').next());
@@ -382,7 +383,7 @@ fn may_be(request: &Request, expected: &str) -> bool {
     is_empty || is_archive || is_called(expected) || PLAIN_TYPES.into_iter().any(is_called)
 }
 
-/// The `OpenAPI` 3.1 document of a table.
+/// Builds the `OpenAPI` 3.1 document of a table.
 pub(crate) fn document(routes: &[Route]) -> Json<Value> {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = SCHEMAS.into();

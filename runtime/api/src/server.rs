@@ -1,9 +1,9 @@
-//! The server: connections that are bounded in number and in time, and callers who are known before anything is done.
+//! The HTTP server: connection limits, timeouts, authentication and admission.
 //!
-//! `axum` routes, and hyper's connections are ours: the server that comes with `axum` waits for slow clients without an end
-//! and takes as many as come. A request passes its time limit, then the question who asks, then how often that caller may, then
-//! what its tenant may have at once, then its route. So an unknown caller learns nothing, not even which paths there are. The
-//! question is asked again as long as an answer goes on.
+//! `axum` does the routing, but connections are served with hyper directly, because the server in `axum` has no timeout
+//! for slow clients and no connection limit. A request passes through the timeout, authentication, the caller's rate
+//! limit, the tenant's concurrency limits and then its route. An unauthenticated caller therefore learns nothing, not
+//! even which paths exist. Authentication is repeated periodically while a response streams.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -60,48 +60,48 @@ mod tls;
 pub use connections::Listener;
 pub use tls::{Certificate, CertificateError, ServerTls};
 
-/// Most headers of a request.
+/// The maximum number of headers in a request.
 const HEADERS_MAX: usize = 64;
 
-/// Most bytes of the head of a request; as many are read or written at once.
+/// The maximum size of a request's head, which is also the size of the read and write buffers.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// The path whose requests may take as long as documents need to come.
+/// The path whose requests may last as long as their documents take to arrive.
 const UPLOADS: &str = "/v1/uploads";
 
-/// The path whose requests last as long as `serve.drain`.
+/// The path whose requests may last as long as `serve.drain`.
 const DRAIN: &str = "/v1/nodes/drain";
 
-/// How the path ends of requests that compare two bodies, or two jobs.
+/// The path suffix of requests that compare two blobs or two jobs.
 const COMPARISON: &str = "/diff";
 
-/// Bodies up to this length are held in memory by all requests at once.
+/// Bodies up to this size need no permit, so all requests may hold one in memory at once.
 const SMALL_BODY_BYTES: u64 = 256 * 1024;
 
-/// Longer bodies that are held at once, of which the longest have 64 MiB; further ones wait unread.
+/// The maximum number of larger bodies, of up to 64 MiB each, in memory at once. Further ones wait unread.
 const LARGE_BODIES_MAX: usize = 8;
 
-/// Of these, those of one tenant.
 const LARGE_BODIES_OF_TENANT_MAX: usize = 2;
 
-/// Most bytes of one tenant's long model calls and messages of workers.
+/// The maximum total size of one tenant's large model calls and worker messages in flight.
 const WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// How often it is asked whether the caller of an answer that goes on is still known.
+/// The interval at which the caller of a streaming response is authenticated again.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 
-/// Most characters of a path that are repeated in an error.
+/// The maximum number of characters of a path that an error quotes.
 const SHOWN_CHARS_MAX: usize = 100;
 
-/// How much the server takes on.
+/// The server's connection limit and timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerLimits {
-    /// Most connections at once, for each listener. For a further one the oldest is closed whose caller is not known.
+    /// The maximum number of connections per listener. At the limit, the oldest unauthenticated one is closed to admit
+    /// a new one.
     pub connections_max: usize,
-    /// Longest time until a connection is encrypted, until the head of a request has come, and between two requests.
+    /// The timeout for the TLS handshake, for receiving a request's head, and for the idle time between requests.
     pub headers_time_max: Duration,
-    /// Longest time until a request is answered; streams go on behind their answer. For uploads it is the longest time
-    /// between two pieces.
+    /// The timeout until a response starts, after which a stream may continue. For uploads, it is the timeout between
+    /// two chunks.
     pub request_time_max: Duration,
 }
 
@@ -115,37 +115,35 @@ impl Default for ServerLimits {
     }
 }
 
-/// What a server stands on.
+/// The dependencies and settings of a [`Server`].
 pub struct ServerArguments {
-    /// The way to the colony.
+    /// Provides each caller's services.
     pub gate: Arc<dyn ColonyGate>,
-    /// Who tells callers apart.
+    /// Authenticates callers.
     pub identities: Arc<dyn Identities>,
-    /// Where answers are kept, so that a request can be sent once more.
+    /// Stores the responses to requests with an idempotency key.
     pub answers: Arc<dyn GivenAnswers>,
-    /// What callers for all tenants are told of the process.
+    /// Renders the metrics, which only callers with access to all tenants may read.
     pub metrics: MetricsPage,
-    /// The MCP server behind `/mcp`.
+    /// The handler of `/mcp`.
     pub mcp: McpServer,
-    /// The handlers that come before authentication.
+    /// The handlers that run before authentication.
     pub fronts: Vec<Arc<dyn Front>>,
-    /// How many requests each caller may send.
     pub request_rate: RequestRate,
-    /// Its other limits.
     pub limits: ServerLimits,
-    /// By which its supervisor counts restarts.
+    /// The clock by which the listeners' supervisor counts restarts.
     pub clock: Arc<dyn Clock>,
 }
 
-/// A running server. It ends when it is dropped, and with it every request that is under way.
+/// A running server. Dropping it stops the server and aborts all requests in flight.
 pub struct Server {
     stopping: watch::Sender<bool>,
-    /// Has a task for each listener.
+    /// Supervises one task per listener.
     edge: TaskSupervisor,
 }
 
 impl Server {
-    /// Answers callers from now on. A listener whose task panics loses its connections, and goes on at the same address.
+    /// Starts serving. If a listener's task panics, its connections are lost and it restarts on the same address.
     pub async fn start(listeners: Vec<Listener>, arguments: &ServerArguments) -> Result<Self, UserError> {
         let (stopping, stopped) = watch::channel(false);
         let limits = arguments.limits;
@@ -171,14 +169,15 @@ impl Server {
         Ok(Self { stopping, edge })
     }
 
-    /// Waits until the listeners are served no longer. As long as the server is not stopped, that takes one defect after the other.
+    /// Waits until the listeners are no longer served. Unless the server is stopped, that only happens after repeated
+    /// panics.
     pub async fn listens_no_longer(&self) {
         self.edge.ended().await;
     }
 
-    /// Takes no connection any more, lets requests end for so long, and then cuts off the rest.
+    /// Stops accepting connections, waits up to `patience` for requests to finish, and then aborts the rest.
     pub async fn stop(self, patience: Duration) {
-        // Without a listener there is nothing to tell.
+        // This fails only if no listener is left to notify.
         let _ = self.stopping.send(true);
         if time::timeout(patience, self.edge.ended()).await.is_err() {
             warn!(?patience, "requests did not finish in time and were aborted");
@@ -187,7 +186,7 @@ impl Server {
     }
 }
 
-/// Everything that can be asked for.
+/// Returns all routes.
 fn table() -> Vec<Route> {
     let itself = Route::get(
         "/v1/openapi.json",
@@ -224,14 +223,14 @@ fn table() -> Vec<Route> {
     .collect()
 }
 
-/// The description of the table, which is the same as long as the process runs.
+/// The API document, which is constant for the life of the process.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| route::document(&table()).0.to_string().into());
 
 async fn describe() -> Response {
     ([(CONTENT_TYPE, "application/json")], DOCUMENT.clone()).into_response()
 }
 
-/// The table with everything that stands before it.
+/// Builds the router with all routes and middleware.
 fn service_over(arguments: &ServerArguments) -> Router {
     let authentication = Authentication {
         gate: Arc::clone(&arguments.gate),
@@ -268,7 +267,7 @@ fn service_over(arguments: &ServerArguments) -> Router {
     api.layer(middleware::from_fn_with_state(fronts, to_front))
 }
 
-/// The handlers that come before authentication, and the API behind them.
+/// The handlers that run before authentication, and the API that they call.
 #[derive(Clone)]
 struct Fronts {
     all: Arc<[Arc<dyn Front>]>,
@@ -295,7 +294,8 @@ async fn to_front(State(fronts): State<Fronts>, request: Request, next: Next) ->
     Arc::clone(front).respond(request, api).await
 }
 
-/// Most requests of one tenant that are under way at once, streams among them: it leaves some connections to others.
+/// Returns the maximum number of one tenant's concurrent requests, including streams. It leaves some connections for
+/// other tenants.
 fn requests_of_tenant_max(limits: &ServerLimits) -> usize {
     (limits.connections_max - limits.connections_max / 4).max(1)
 }
@@ -314,7 +314,7 @@ fn shown(uri: &Uri) -> String {
     uri.path().chars().take(SHOWN_CHARS_MAX).collect()
 }
 
-/// Answers every request, also one that takes too long or meets a defect, and counts it.
+/// Middleware that turns timeouts and panics into error responses, and counts every request.
 async fn answer_in_time(State(time_max): State<Duration>, request: Request, next: Next) -> Response {
     // A model call ends within its provider's timeout.
     let is_model_call = api_at(request.uri().path()).is_some();
@@ -360,7 +360,7 @@ async fn answer_in_time(State(time_max): State<Duration>, request: Request, next
 #[derive(Clone, Copy)]
 struct IsSmall(bool);
 
-/// A body that ends with an error where the next piece does not come in time.
+/// Wraps a body so that it fails if its next chunk does not arrive within `time_max`.
 fn in_pieces(body: Body, time_max: Duration) -> Body {
     let pieces = stream::unfold(Some(body.into_data_stream()), move |pieces| async move {
         let mut pieces = pieces?;
@@ -377,30 +377,30 @@ fn in_pieces(body: Body, time_max: Duration) -> Body {
     Body::from_stream(pieces)
 }
 
-/// What it takes to know a caller, and to let it reach the colony.
+/// The state for authenticating callers and admitting their requests.
 #[derive(Clone)]
 struct Authentication {
     gate: Arc<dyn ColonyGate>,
     identities: Arc<dyn Identities>,
     repeats: Repeats,
-    /// How many requests each caller sends.
     rates: Arc<LiveRates>,
-    /// How many requests each tenant has under way.
+    /// Limits each tenant's concurrent requests.
     under_way: Arc<Shares>,
-    /// Room for long bodies, for all callers and for those of each tenant.
+    /// Limits the large bodies in memory, over all callers.
     large_bodies: Arc<Semaphore>,
     large_bodies_of_tenant: Arc<Shares>,
-    /// The bytes of each tenant's long bodies that wait for a model or an agent.
+    /// Limits the total size of each tenant's large bodies that wait for a model or an agent.
     waiting_bytes: Arc<Shares>,
-    /// Longest wait for that room. It leaves time for the request itself, which would else be cut off when it has begun.
+    /// The maximum wait for a large-body permit. It leaves time for the request itself, which could otherwise time out
+    /// just after it starts.
     room_time_max: Duration,
 }
 
 impl Authentication {
-    /// Waits until a tenant may have one more long body in memory. Where that takes too long, nothing was begun.
+    /// Waits for the permits to hold one more large body in memory. On a timeout, the request has not started.
     async fn room_for(&self, tenant: Option<&TenantId>) -> Result<[OwnedSemaphorePermit; 2], UserError> {
         let taking = async {
-            // Neither is ever closed.
+            // Neither semaphore is ever closed.
             let own = self
                 .large_bodies_of_tenant
                 .of(tenant)
@@ -418,7 +418,7 @@ impl Authentication {
     }
 }
 
-/// Whether much may be held in memory for a request: its own long body, or what it compares.
+/// Whether a request may use much memory, because its body is large or it computes a diff.
 fn holds_large_bodies(request: &Request) -> bool {
     let path = request.uri().path();
     let is_small = match request.extensions().get() {
@@ -432,8 +432,8 @@ fn holds_large_bodies(request: &Request) -> bool {
     path.ends_with(COMPARISON) || (path != UPLOADS && !is_small)
 }
 
-/// Reads the body of a request that may then wait for a model, and counts it in its tenant's `share` instead of among the large
-/// bodies.
+/// Reads the body of a request that may then wait for a model, and charges it to its tenant's `share` instead of
+/// counting it as a large body.
 async fn buffered(request: Request, share: Arc<Semaphore>) -> Result<Request, Problem> {
     let (mut head, body) = request.into_parts();
     let bytes = axum::body::to_bytes(body, ENDPOINT_BYTES_MAX)
@@ -451,7 +451,7 @@ async fn buffered(request: Request, share: Arc<Semaphore>) -> Result<Request, Pr
     Ok(Request::from_parts(head, bytes.into()))
 }
 
-/// Finds out who asks, and opens the colony for this caller.
+/// Middleware that authenticates the caller, enforces its limits and attaches its services to the request.
 async fn authenticate(
     State(authentication): State<Authentication>,
     mut request: Request,
@@ -481,7 +481,7 @@ async fn authenticate(
         let busy = Problem(UserError::new(&codes::SERVER_BUSY, message));
         return Ok(busy.with_status(StatusCode::TOO_MANY_REQUESTS));
     };
-    // Kept until the request is answered: what is made of a body is no smaller.
+    // Hold the permits until the response is ready, because the parsed body is at least as large.
     let mut room = None;
     if holds_large_bodies(&request) {
         room = Some(authentication.room_for(tenant).await?);
@@ -508,7 +508,7 @@ async fn authenticate(
         if bytes <= SMALL_BODY_BYTES {
             return Ok(answer);
         }
-        // A client that reads slowly has it in memory for as long.
+        // A slow client keeps a large body in memory, so the request's permit is held until it has been read.
         return Ok(answer.map(|body| Body::new(Placed { body, _place: place })));
     }
     let known = Known {
@@ -519,7 +519,7 @@ async fn authenticate(
     Ok(answer.map(|body| while_known(body, known, place)))
 }
 
-/// Has a caller wait that sends too many requests.
+/// Returns the 429 response for a caller that exceeded its rate limit.
 fn asked_too_often(caller: &Caller, seconds: u64) -> Response {
     let message = format!("{} has exceeded its request rate limit", caller.name);
     let busy = Problem(UserError::new(&codes::SERVER_BUSY, message));
@@ -530,7 +530,7 @@ fn asked_too_often(caller: &Caller, seconds: u64) -> Response {
     answer
 }
 
-/// Whom a credential belonged to when its request came.
+/// A credential and the caller that it identified when the request arrived.
 struct Known {
     identities: Arc<dyn Identities>,
     credential: Credential,
@@ -538,20 +538,23 @@ struct Known {
 }
 
 impl Known {
-    /// Whether it still does. A token may stand for another tenant once the configuration was read anew.
+    /// Whether the credential still identifies the same caller. A token may map to another tenant after the
+    /// configuration is reloaded.
     async fn holds(&self) -> bool {
         let identified = self.identities.identify(self.credential.clone()).await;
         identified.is_ok_and(|caller| caller == self.caller)
     }
 }
 
-/// A long body that keeps the place of its request until its connection has room for more: until its client has read nearly all.
+/// A large response body that holds its request's permit until the connection can accept more data, which means that
+/// the client has read nearly all of it.
 struct Placed {
     body: Body,
     _place: Option<OwnedSemaphorePermit>,
 }
 
-// That it has ended is said by its last frame alone, for which the connection asks when it has room.
+// `is_end_stream` is not forwarded, so the connection must poll for the end, which it does only when it can accept more
+// data.
 impl HttpBody for Placed {
     type Data = Bytes;
     type Error = axum::Error;
@@ -568,11 +571,11 @@ impl HttpBody for Placed {
     }
 }
 
-/// A body that ends when its caller is no longer known: a key that was revoked or is over hears nothing more, whatever it
-/// has begun to listen to. Until then the request keeps its place.
+/// Wraps a body so that it ends once its caller no longer authenticates, which cuts off the streams of a revoked or
+/// expired key. Until then, the request holds its permit.
 fn while_known(body: Body, known: Known, place: Option<OwnedSemaphorePermit>) -> Body {
     let mut rounds = time::interval(ASK_AGAIN);
-    // The first one would come at once, and ask what the request was just asked.
+    // Skip the immediate first tick, because the request was just authenticated.
     rounds.reset();
     let begin = (body.into_data_stream(), rounds, (known, place));
     let pieces = stream::unfold(begin, |(mut pieces, mut rounds, held)| async move {
@@ -590,7 +593,8 @@ fn while_known(body: Body, known: Known, place: Option<OwnedSemaphorePermit>) ->
     Body::from_stream(pieces)
 }
 
-/// By what a caller is known: the key that it sends, else its user. A key that cannot be read counts as a wrong one.
+/// Returns the caller's credential: the key that it sends, or else its socket user. A malformed key counts as a wrong
+/// one.
 fn credential_of(headers: &HeaderMap, user: Option<u32>) -> Result<Credential, Problem> {
     let refused = |message: &str| Problem(UserError::new(&codes::CALLER_UNKNOWN, message));
     let Some(value) = headers.get(AUTHORIZATION) else {
@@ -610,9 +614,9 @@ fn credential_of(headers: &HeaderMap, user: Option<u32>) -> Result<Credential, P
     }
 }
 
-/// The tenant that a caller wants to speak for.
+/// Returns the tenant that the request asks to act as.
 fn tenant_of(headers: &HeaderMap) -> Result<Option<TenantId>, Problem> {
-    // Some clients send a header that they have no value for.
+    // Some clients send an empty header if they have no value for it.
     let tenant = header(headers, TENANT_HEADER)?
         .filter(|name| !name.is_empty())
         .map(str::parse::<TenantId>)

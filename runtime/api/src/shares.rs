@@ -1,7 +1,7 @@
-//! What one tenant may take of a server at once, so that the others find room.
+//! Per-tenant concurrency limits, so that one tenant cannot starve the others.
 //!
-//! A bound for all callers together is filled by the one that asks the most. Here each tenant has a bound of its own, and
-//! those who see all tenants are one more.
+//! A single limit for all callers would be filled by the busiest one. Here each tenant has its own, and the callers
+//! with access to all tenants count as one more tenant.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -9,15 +9,14 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use anthill_contracts::id::TenantId;
 use tokio::sync::Semaphore;
 
-/// Room for each tenant that has taken some of it or waits for it, and nothing for the others.
+/// A semaphore for each tenant, which exists only while its permits are held or awaited.
 pub struct Shares<Holder = TenantId> {
-    /// How much there is for each.
     share: usize,
     tenants: Mutex<BTreeMap<Option<Holder>, Weak<Semaphore>>>,
 }
 
 impl<Holder: Ord + Clone> Shares<Holder> {
-    /// Nothing is taken yet.
+    /// Creates a set in which each tenant has `share` permits.
     pub fn new(share: usize) -> Self {
         Self {
             share,
@@ -25,12 +24,12 @@ impl<Holder: Ord + Clone> Shares<Holder> {
         }
     }
 
-    /// Returns separate shares of half the size.
+    /// Returns a separate set with half as many permits per tenant.
     pub(crate) fn half(&self) -> Self {
         Self::new((self.share / 2).max(1))
     }
 
-    /// The room of a tenant. It lasts as long as a permit of it.
+    /// Returns a tenant's semaphore, which lives as long as any of its permits.
     pub fn of(&self, tenant: Option<&Holder>) -> Arc<Semaphore> {
         let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
         tenants.retain(|_, room| room.strong_count() > 0);

@@ -1,4 +1,4 @@
-//! Routes to the results of a job over a table.
+//! Routes for the results of a job over a table.
 
 use anthill_contracts::job::rows::BatchResults;
 use anthill_contracts::job::table::TableFormat;

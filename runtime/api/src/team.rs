@@ -1,4 +1,4 @@
-//! A job's tasks in the order of who delegated to whom, with those of its child jobs.
+//! A job's tasks in delegation order, including the tasks of its child jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub struct TeamMember {
 }
 
 impl TeamMember {
-    /// Returns the members of a job with these tasks.
+    /// Arranges a job's `tasks` in delegation order, and adds the tasks of its child jobs.
     pub async fn all(
         jobs: &dyn JobReads,
         job_id: JobId,
@@ -47,7 +47,7 @@ impl TeamMember {
                 children += 1;
                 match futures::future::try_join(jobs.plan(child.job_id), jobs.tasks(child.job_id)).await {
                     Ok((plan, tasks)) => below = Self::ordered(child.job_id, &plan, tasks),
-                    // It is about to be created.
+                    // The child job has not been created yet.
                     Err(problem) if problem.code == &codes::JOB_NOT_FOUND => {}
                     Err(problem) => return Err(problem),
                 }
@@ -63,7 +63,7 @@ impl TeamMember {
     }
 
     fn ordered(job_id: JobId, plan: &Plan, mut tasks: Vec<TaskRow>) -> Vec<Self> {
-        // A relay task is of interest only while it may wait for something.
+        // A relay task is only of interest while it may still be waiting.
         let relays: BTreeSet<&String> = plan
             .iter()
             .filter(|node| node.is_relay())
@@ -113,7 +113,7 @@ pub fn in_tree_order<T, K: Ord>(
     ordered
 }
 
-/// Returns the lines that go before the name of an entry at a depth.
+/// Returns the branch characters that precede the name of an entry at `depth`.
 pub fn branch(depth: usize) -> String {
     depth
         .checked_sub(1)
@@ -121,7 +121,7 @@ pub fn branch(depth: usize) -> String {
         .unwrap_or_default()
 }
 
-/// Returns the job and the task that have a task's steps: its child job's first task, if it has a child.
+/// Returns the job and the task that hold a task's steps. For a task with a child job, that is the child's first task.
 pub fn steps_of(job_id: JobId, task: &TaskRow) -> (JobId, TaskId) {
     task.child.as_ref().map_or((job_id, task.task_id), |child| {
         (

@@ -84,12 +84,11 @@ pub struct StepReader<'a> {
     jobs: &'a dyn JobReads,
     job_id: JobId,
     requests: HashMap<Digest, ModelRequest>,
-    /// The latest requests that it has returned.
+    /// The most recently returned requests.
     shown: VecDeque<ModelRequest>,
 }
 
 impl<'a> StepReader<'a> {
-    /// Creates a reader for a task of this job.
     pub fn new(jobs: &'a dyn JobReads, job_id: JobId) -> Self {
         Self {
             jobs,
@@ -108,7 +107,7 @@ impl<'a> StepReader<'a> {
         Ok([request, self.body(step.answer).await?])
     }
 
-    /// Returns a step for people to read.
+    /// Returns a step in human-readable form.
     pub async fn step(&mut self, step: StepRow) -> Result<TranscriptStep, UserError> {
         let mut parts = Parts::default();
         let answer = self.body::<Value>(step.answer).await?;
@@ -148,7 +147,7 @@ impl<'a> StepReader<'a> {
         })
     }
 
-    /// Returns a request with all earlier ones that it extends.
+    /// Returns a request, assembled with all the earlier ones that it extends.
     async fn request(&mut self, body: Digest) -> Result<ModelRequest, UserError> {
         let load = |digest| self.jobs.body(self.job_id, digest);
         let mut request = read_request(body, &load, |at| self.requests.get(&at).cloned()).await?;
@@ -163,7 +162,7 @@ impl<'a> StepReader<'a> {
     }
 }
 
-/// The parts of a step that are not empty.
+/// The non-empty parts of a step.
 #[derive(Default)]
 struct Parts(Vec<TranscriptPart>);
 
@@ -183,7 +182,8 @@ impl Parts {
         }
     }
 
-    /// `covered` is the number of its messages that have been shown, if its system prompt has.
+    /// Adds a request's new parts. `covered` is the number of its messages that were already shown, or `None` if not
+    /// even its system prompt was.
     fn add_request(&mut self, request: &ModelRequest, covered: Option<usize>) {
         if covered.is_none() {
             self.add("system", &request.system);
@@ -265,7 +265,7 @@ pub(crate) async fn read(
 }
 
 impl Transcript {
-    /// Measures a step from this event, if the event starts it.
+    /// Sets the duration of each step that `event` starts.
     fn time_steps(&mut self, event: &JobEvent, at: Timestamp) {
         for TranscriptStep {
             step, duration_ms, ..
@@ -305,7 +305,7 @@ impl Transcript {
     }
 }
 
-/// Returns the words after a call's tool.
+/// Returns the suffix of a tool call's title that describes its outcome.
 fn outcome(ok: bool, answer: &Value) -> &'static str {
     if ok {
         ""

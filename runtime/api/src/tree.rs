@@ -1,4 +1,4 @@
-//! A job's tasks, summed up by plan node, with one page of those that match a filter.
+//! A job's tasks, totalled by plan node, with one page of the tasks that match a filter.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -57,11 +57,11 @@ pub struct NodeTotals {
     pub node: String,
     /// Number of tasks.
     pub tasks: u64,
-    /// Of these, tasks that are running.
+    /// Number of running tasks.
     pub running: u64,
-    /// Of these, tasks that succeeded.
+    /// Number of tasks that succeeded.
     pub succeeded: u64,
-    /// Of these, tasks that failed.
+    /// Number of tasks that failed.
     pub failed: u64,
     /// Number of attempts after each task's first.
     pub restarts: u64,
@@ -70,7 +70,7 @@ pub struct NodeTotals {
 }
 
 impl Tree {
-    /// Reads all tasks of a job.
+    /// Builds the tree from all tasks of a job.
     pub(crate) async fn read(
         jobs: &dyn JobReads,
         job_id: JobId,

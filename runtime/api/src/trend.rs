@@ -71,7 +71,7 @@ pub(crate) async fn read(jobs: &dyn JobReads) -> Result<Vec<TrendPeriod>, UserEr
                 .score
                 .is_some_and(|score| score.with.tasks + score.control.tasks > 0)
         {
-            // The job may have been removed meanwhile.
+            // The job may have been removed in the meantime.
             let tasks = match jobs.tasks_at(job.row.job_id, 0..left).await {
                 Err(problem) if problem.code == &anthill_contracts::codes::JOB_NOT_FOUND => continue,
                 tasks => tasks?,
@@ -85,7 +85,7 @@ pub(crate) async fn read(jobs: &dyn JobReads) -> Result<Vec<TrendPeriod>, UserEr
 
 type Sample = (Timestamp, Arm, ArmTotals);
 
-/// Returns a task's contribution. Reused work cost nothing, and says nothing about today's lessons.
+/// Returns a task's sample. Reused work is skipped, because it cost nothing and does not reflect the current lessons.
 fn sample(task: &TaskRow) -> Option<Sample> {
     let score = task.score.as_ref().filter(|_| task.reused.is_none())?;
     let totals = ArmTotals {

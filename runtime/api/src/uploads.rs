@@ -1,4 +1,4 @@
-//! Documents over HTTP: an archive, stored as it arrives.
+//! The route for uploading documents as an archive, which is stored as it arrives.
 
 use std::io;
 
@@ -22,10 +22,8 @@ use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::OCTETS;
 
-/// Most bytes of an archive.
 const ARCHIVE_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     let summary = "Upload documents as a tar, tar.gz or zip archive; returns the name that jobs use for them";
     vec![
@@ -38,7 +36,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 #[derive(Deserialize, JsonSchema)]
 struct UploadQuery {
-    /// If set, the body is one file with this name, and no archive.
+    /// If set, the body is a single file with this name instead of an archive.
     name: Option<String>,
 }
 
@@ -62,7 +60,7 @@ async fn take(
     Ok(Json(session.colony.uploads.take(archive).await?))
 }
 
-/// Returns the bytes before and after a body that make it a tar archive of one file.
+/// Returns the bytes to put before and after a body to make it a tar archive of one file.
 fn tar_around(name: &str, headers: &HeaderMap) -> Result<[Vec<u8>; 2], UserError> {
     const BLOCK: usize = 512;
     let invalid = |message| UserError::new(&codes::REQUEST_INVALID, message);
@@ -83,7 +81,7 @@ fn tar_around(name: &str, headers: &HeaderMap) -> Result<[Vec<u8>; 2], UserError
     ])
 }
 
-/// Refuses a body that says beforehand that it is too long, and reads none of it.
+/// Rejects a body whose declared length is too large, without reading it.
 fn check_length(headers: &HeaderMap, bytes_max: usize) -> Result<(), UserError> {
     let length = headers
         .get(CONTENT_LENGTH)
@@ -94,7 +92,7 @@ fn check_length(headers: &HeaderMap, bytes_max: usize) -> Result<(), UserError> 
     }
 }
 
-/// The bytes of a body, up to a bound. The error behind it is one for people.
+/// Streams a body, and fails with a user-facing error once it exceeds `bytes_max`.
 fn bounded(body: Body, bytes_max: usize) -> BoxStream<'static, io::Result<Vec<u8>>> {
     let mut left = bytes_max;
     let chunks = body.into_data_stream().map(move |chunk| {

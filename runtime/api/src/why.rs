@@ -1,4 +1,4 @@
-//! Routes that explain jobs: why one does not move, and how two differ.
+//! Routes that explain jobs: why one is blocked, and how two differ.
 
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::why::Why;
@@ -10,7 +10,6 @@ use crate::problem::Problem;
 use crate::route::Route;
 use crate::wire::{ComparisonQuery, JobPath};
 
-/// The routes of this subject.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(

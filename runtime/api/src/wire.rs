@@ -1,4 +1,4 @@
-//! What stands in paths, queries and bodies beside the types of `contracts`; server and client share it.
+//! The API's path, query and body types that are not in `contracts`, shared by server and client.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ApprovalId, JobId, SignalId, TaskId, ToolCallId};
@@ -11,38 +11,37 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
-/// The header under whose value a request is carried out once.
+/// The header that makes a request idempotent.
 pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// The header with the number of the last frame that a client of a stream has seen.
+/// The header with the number of the last frame that a streaming client has received.
 pub(crate) const LAST_EVENT_ID: &str = "last-event-id";
 
-/// The header of a response in which paths of the daemon were replaced. A body with it does not match its hash.
+/// The header that marks a response in which the daemon's paths were redacted. Such a body does not match its hash.
 pub(crate) const REDACTED: &str = "anthill-redacted";
 
 /// The name of an event that holds a [`Frame`](anthill_contracts::job::event::Frame); its id is the frame's number.
 pub(crate) const FRAME_EVENT: &str = "frame";
 
-/// The name of an event that holds a [`LivePiece`]; it has no id, for it is never sent again.
+/// The name of an event that holds a [`LivePiece`]. It has no id, because it is never resent.
 pub(crate) const LIVE_EVENT: &str = "live";
 
-/// The name of an event that holds an [`ArtifactVersion`](anthill_contracts::job::artifact::ArtifactVersion); its id is the
-/// [`Cursor`](anthill_contracts::job::posted::Cursor) of its place in the journal.
+/// The name of an event that holds an [`ArtifactVersion`](anthill_contracts::job::artifact::ArtifactVersion); its id is
+/// the [`Cursor`](anthill_contracts::job::posted::Cursor) of its position in the journal.
 pub(crate) const ARTIFACT_EVENT: &str = "artifact";
 
 /// The name of the last event, which holds a [`JobEnd`](anthill_contracts::job::run::JobEnd).
 pub(crate) const END_EVENT: &str = "end";
 
-/// The name of an event that holds a [`Delay`]; the stream ends behind it, and its client comes back.
+/// The name of an event that holds a [`Delay`]. The stream ends after it, and the client reconnects.
 pub(crate) const DELAY_EVENT: &str = "delay";
 
-/// The content type of a stream of events.
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
-/// The content type of bytes that only their reader understands.
+/// The content type of opaque bytes.
 pub(crate) const OCTETS: &str = "application/octet-stream";
 
-/// The content type of documents and bundles that are sent: a tar archive.
+/// The content type of uploaded documents and bundles.
 pub(crate) const TAR: &str = "application/x-tar";
 
 /// One page of a list.
@@ -139,13 +138,11 @@ pub(crate) struct CallsQuery {
     pub(crate) limit: Option<u32>,
 }
 
-/// A request for approval.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct ApprovalPath {
     pub(crate) approval_id: ApprovalId,
 }
 
-/// A call in the effect ledger.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct CallPath {
     pub(crate) call_id: ToolCallId,
@@ -179,20 +176,18 @@ pub(crate) struct Denial {
     pub(crate) because: String,
 }
 
-/// A job.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct JobPath {
     pub(crate) job_id: JobId,
 }
 
-/// A task of a job.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct TaskPath {
     pub(crate) job_id: JobId,
     pub(crate) task_id: TaskId,
 }
 
-/// A body that a job names.
+/// Path parameters of a blob that a job references.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct BodyPath {
     pub(crate) job_id: JobId,
@@ -236,13 +231,11 @@ pub(crate) struct WalkQuery {
     pub(crate) job_id: Option<JobId>,
 }
 
-/// A signal.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct SignalPath {
     pub(crate) signal: SignalId,
 }
 
-/// A key.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct KeyPath {
     pub(crate) id: String,
@@ -265,7 +258,6 @@ pub(crate) struct DrainChoice {
     pub(crate) node: Option<String>,
 }
 
-/// A bundle.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct BundlePath {
     pub(crate) name: String,

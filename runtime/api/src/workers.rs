@@ -1,4 +1,4 @@
-//! The routes of workers.
+//! The API routes for SDK workers.
 
 use std::sync::Arc;
 
@@ -13,14 +13,13 @@ use crate::extract::{BodyShare, InBody, Session};
 use crate::problem::Problem;
 use crate::route::Route;
 
-/// The path of the messages of leased tasks.
+/// The path to which workers send the messages of leased tasks.
 pub(crate) const MESSAGES: &str = "/v1/worker/messages";
 
 type Gate = Extension<Arc<dyn ColonyGate>>;
 
 type Answer<T> = Result<Json<T>, Problem>;
 
-/// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::post(

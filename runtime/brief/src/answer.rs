@@ -1,4 +1,4 @@
-//! What models answer to the roles of a brief.
+//! The response formats that the brief's roles expect from models.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

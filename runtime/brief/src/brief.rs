@@ -1,6 +1,6 @@
-//! What the agents of a brief read and write: claims with quotations, and the brief itself.
+//! The artifacts of a brief job: claims with quotations, and the brief itself.
 //!
-//! A quotation is a slice of the file, or of its extracted text, so anybody can check it with `start` and `end`.
+//! A quotation is a slice of the file, or of its extracted text, so anybody can verify it with `start` and `end`.
 
 use anthill_contracts::job::document::{Encoding, Place, Skipped};
 use anthill_contracts::job::extracted::Provenance;

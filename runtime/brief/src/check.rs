@@ -1,9 +1,8 @@
-//! What a program can say about finished work, before any model is asked.
+//! Deterministic checks of finished work, which run before any model review.
 //!
-//! Nothing here believes an artifact. Every quotation is read again from its source file and compared byte for byte;
-//! numbers, lengths and contracts are counted anew. The score is measured, not felt: the share of claims
-//! that stand, times what they hold of what was wanted.
-//! Each flaw says where it is, because it goes back to the worker that must mend it.
+//! No artifact is trusted. Every quotation is reread from its source file and compared byte for byte, and numbers,
+//! lengths and contracts are verified again. The score is the share of verified claims, times how much of the wanted
+//! content they cover. Each violation names its location, because it goes back to the worker that must fix it.
 
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::task::ReasonCode;
@@ -18,13 +17,13 @@ pub use brief::check_brief;
 pub use findings::{FindingsRule, check_findings};
 pub use quality::Wanted;
 
-/// Most flaws of one review; a worker that broke more than this starts over anyway.
+/// Maximum number of violations reported per review. A worker with more than this starts over anyway.
 pub const FLAWS_MAX: usize = 32;
 
-/// Most bytes of one claim.
 pub const CLAIM_BYTES_MAX: usize = 2_000;
 
-/// The same verdict with its score times a share of at most 1; no claims hold that share alone.
+/// Scales a verdict's score by `share`, which is clamped to 0..=1. A verdict without claims gets `share` as its score,
+/// and a `share` of `None` removes the score.
 fn weighed(verdict: Verdict, share: Option<f64>) -> Verdict {
     #[expect(
         clippy::cast_possible_truncation,
@@ -40,7 +39,7 @@ fn weighed(verdict: Verdict, share: Option<f64>) -> Verdict {
     }
 }
 
-/// Flaws under collection, and how many claims stand.
+/// Collects violations up to [`FLAWS_MAX`], and counts the rest.
 #[derive(Default)]
 struct Flaws {
     found: Vec<Violation>,
@@ -57,7 +56,7 @@ impl Flaws {
         }
     }
 
-    /// Says which bound a count breaks, if it does.
+    /// Records a violation if `count` exceeds `max`.
     fn bound(&mut self, what: &str, count: usize, max: u32) {
         if count > usize::try_from(max).unwrap_or(usize::MAX) {
             self.add(
@@ -67,7 +66,7 @@ impl Flaws {
         }
     }
 
-    /// A claim is a sentence: some words, and not too many.
+    /// Checks that a claim's text is neither blank nor too long.
     fn claim_text(&mut self, place: &str, text: &str) {
         if text.trim().is_empty() {
             self.add(ReasonCode::ContractViolation, format!("{place} says nothing"));

@@ -1,4 +1,4 @@
-//! From a model's answer to findings and briefs, and from there to a page that people read.
+//! Converts model responses into findings and briefs, and renders briefs as Markdown.
 
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::coverage::Coverage;
@@ -19,12 +19,11 @@ pub use provenance::with_provenance;
 pub(crate) use findings::QUOTE_BYTES_MAX;
 pub(crate) use outline::{TITLE_CHARS_MAX, missing_quote};
 
-/// How many words a text has.
 pub fn word_count(text: &str) -> usize {
     text.split_whitespace().count()
 }
 
-/// Returns a text with at most this many words; `…` marks a cut.
+/// Truncates a text to `words_max` words, and marks the truncation with `…`.
 pub(crate) fn within(text: &str, words_max: usize) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     if words.len() <= words_max {
@@ -38,7 +37,7 @@ pub(crate) fn within(text: &str, words_max: usize) -> String {
     )
 }
 
-/// A text with every run of white space as one space, and none at its ends.
+/// Trims a text and collapses each run of whitespace into one space.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -1,10 +1,11 @@
-//! `builtin/extract`: answers requests from their data by ranking passages, without a language model, a network or any cost.
+//! The `builtin/extract` model, which serves requests from their structured data by ranking passages, without a
+//! language model, a network or any cost.
 //!
-//! Every claim is an excerpt of a source, so its quotations are always there, and equal requests have equal answers.
+//! Every claim is an excerpt of a source, so its quotations always verify, and equal requests get equal responses.
 //!
 //! A reader splits its document into `pieces`, completes each to an `excerpt`, matches that against the `question`
-//! (`relevance`), and reports the best ones with their `evidence`. Before the writer starts, `corpus` ranks the claims of
-//! all readers by the rarity of the terms in all documents. `write` puts the remaining ones into sections.
+//! (`relevance`), and reports the best ones with their `evidence`. Before the writer starts, `corpus` ranks the claims
+//! of all readers by the rarity of the terms in all documents. `write` puts the remaining ones into sections.
 
 mod corpus;
 mod evidence;
@@ -35,10 +36,9 @@ pub use strategy::STRATEGIES;
 pub(crate) use corpus::rank;
 pub(crate) use evidence::Report;
 
-/// Sentences of a summary.
 const SUMMARY_SENTENCES: usize = 3;
 
-/// Answers from a request's data; from its last message where there is none that it understands.
+/// Responds to a request from its structured data. Without recognized data, summarizes the last user message.
 pub fn answer(request: &ModelRequest) -> Draft {
     let tokens_max = request.answer_tokens_max;
     let asked = Asked::of(request);
@@ -100,7 +100,8 @@ pub fn answer(request: &ModelRequest) -> Draft {
     }
 }
 
-/// Drops the last claim of a report. The evidence goes before the best claim does.
+/// Drops the last claim of a report, and returns whether anything was dropped. The evidence is dropped before the best
+/// claim.
 fn shrink(report: &mut Report<FindingsAnswer>) -> bool {
     if report.body.claims.len() <= 1 && report.evidence.take().is_some() {
         return true;
@@ -111,7 +112,7 @@ fn shrink(report: &mut Report<FindingsAnswer>) -> bool {
     report.body.claims.pop().is_some()
 }
 
-/// The JSON of an answer, made shorter by `shrink` until it keeps the limit on its tokens.
+/// Serializes a response as JSON, applying `shrink` until it fits the token limit.
 fn fit<T: Serialize>(mut answer: T, tokens_max: u32, shrink: impl Fn(&mut T) -> bool) -> Draft {
     loop {
         let text = serde_json::to_string(&answer).unwrap_or_default();
@@ -121,7 +122,7 @@ fn fit<T: Serialize>(mut answer: T, tokens_max: u32, shrink: impl Fn(&mut T) -> 
     }
 }
 
-/// A text as an answer, cut where even its shortest form is too long.
+/// Wraps a text in a response, and truncates it if it exceeds the token limit.
 fn said(text: String, tokens_max: u32) -> Draft {
     let fits = usual_tokens(text.len()) <= u64::from(tokens_max);
     let bytes_max = (tokens_max as usize).saturating_mul(4);
@@ -147,7 +148,7 @@ fn last_user_text(messages: &[Message]) -> &str {
         .unwrap_or_default()
 }
 
-/// The most central sentences of a text, in their order.
+/// Returns the most central sentences of a text, in their original order.
 fn summary(text: &str) -> String {
     read::most_central(text, SUMMARY_SENTENCES).join(" ")
 }

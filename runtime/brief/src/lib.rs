@@ -1,10 +1,10 @@
 //! The built-in bundle, which turns documents into a brief: claims with verified quotations.
 //!
-//! [`files`] are its roles, read like any other bundle, and [`natives`] are their parts in Rust. Code looks up each quotation in its
-//! source, because models count offsets badly, and a wrong offset looks like an invented quotation. [`extract`] answers the same requests
-//! without a language model.
+//! [`files`] returns its definition, which is read like any other bundle, and [`natives`] returns the parts implemented
+//! in Rust. Code locates each quotation in its source, because models count offsets badly, and a wrong offset looks
+//! like an invented quotation. [`extract`] serves the same requests without a language model.
 //!
-//! It may depend on `contracts`, `text` and `bundle`.
+//! This crate may depend on `contracts`, `text` and `bundle`.
 
 use anthill_bundle::folder::{self, Files, Known};
 use anthill_contracts::job::bundle::Bundle;
@@ -19,7 +19,7 @@ pub mod extract;
 pub mod limits;
 mod roles;
 
-/// The files of the bundle: their paths in its folder, and what they hold.
+/// Returns the bundle's files: their relative paths and contents.
 pub fn files() -> Files {
     let files = FILES.iter();
     files
@@ -27,14 +27,14 @@ pub fn files() -> Files {
         .collect()
 }
 
-/// The bundle.
+/// Returns the parsed bundle.
 pub fn bundle() -> Bundle {
     let known = Known {
         natives: natives().names(),
         skips_checks: true,
         ..Known::default()
     };
-    // A test sees that there is nothing wrong with it.
+    // A test checks that the bundle has no errors.
     folder::read(&files(), &known).bundle
 }
 
@@ -66,7 +66,7 @@ const FILES: &[(&str, &str)] = &[
     ),
 ];
 
-/// The native parts that the bundle names.
+/// Returns the native composers and checks that the bundle refers to.
 pub fn natives() -> Natives {
     Natives::default()
         .composer("brief/findings", roles::FindingsComposer)

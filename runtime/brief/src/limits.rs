@@ -1,24 +1,22 @@
-//! How long a brief may become: what the params of a job say.
+//! The size limits of a brief, from the job's params.
 
 use anthill_contracts::job::spec::JobSpec;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Limits of a brief. The bundle's contract `params` says what is allowed.
+/// The size limits of a brief. The bundle's contract `params` defines the allowed values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Limits {
-    /// Most sections.
     pub sections_max: u32,
-    /// Most claims over all sections.
+    /// Maximum number of claims across all sections.
     pub claims_max: u32,
-    /// Most claims that one document contributes.
     pub claims_per_document_max: u32,
-    /// Most words over all claims.
+    /// Maximum number of words across all claims.
     pub words_max: u32,
 }
 
 impl Limits {
-    /// Those of a job; the usual ones where it says nothing.
+    /// Reads the limits from a job's params, with defaults for missing ones.
     pub fn of(spec: &JobSpec) -> Self {
         let params = spec.all_params();
         let usual = Self::default();

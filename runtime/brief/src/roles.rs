@@ -1,4 +1,5 @@
-//! What the roles of the brief are beside their prompts: what their models are shown, and what is made of their answers.
+//! The native composers and checks of the brief's roles, which build the models' inputs and turn their responses into
+//! artifacts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::compose;
 use crate::extract::{self, Report};
 use crate::limits::Limits;
 
-/// What every template of these roles may name beside what is common to all.
+/// The template variables that these roles provide in addition to the common ones.
 const LIMITS: &[&str] = &[
     "claims_max",
     "claims_per_document_max",
@@ -36,22 +37,22 @@ const LIMITS: &[&str] = &[
     "words_max",
 ];
 
-/// Version of the built-in model's ranking. Work of another version is not reused.
+/// Version of the built-in model's ranking. Results from another version are not reused.
 const RANKING_VERSION: u32 = 2;
 
-/// One document becomes findings.
+/// Turns one document into findings.
 pub(crate) struct FindingsComposer;
 
-/// Findings become a brief.
+/// Turns findings into a brief.
 pub(crate) struct OutlineComposer;
 
-/// What an agent has found with its tools becomes a brief.
+/// Turns the findings of an agent that uses tools into a brief.
 pub(crate) struct AnswerComposer;
 
-/// Holds findings to their document.
+/// Checks findings against their document.
 pub(crate) struct FindingsCheck;
 
-/// Holds a brief to its sources.
+/// Checks a brief against its sources.
 pub(crate) struct BriefCheck;
 
 struct Reading {
@@ -121,7 +122,7 @@ impl Composition for Reading {
         let Report { body, evidence } = read(answer.value)?;
         let placed = compose::findings(body, Some(&self.slice.path), &self.passages, sources);
         let findings = placed.map_err(|error| AgentFailure::from(&error))?;
-        // What no longer stands there is no fault of the answer.
+        // If the document has changed, a missing quotation is not the model's fault.
         listed::demand_unchanged(sources, Some(&self.slice))?;
         Ok(body_of(&located(Report {
             body: findings,
@@ -232,7 +233,7 @@ impl Composition for Searching {
         }
     }
 
-    /// Takes nothing from documents that have changed since.
+    /// Ignores quotations from documents that have changed since they were read.
     fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
         let Report::<FindingsAnswer> {
             body: mut parsed,
@@ -299,7 +300,7 @@ impl Check for BriefCheck {
             Ok(brief) => brief,
             Err(error) => return Ok(unreadable(work, &error)),
         };
-        // No author can mend what they say of documents that are not what they were.
+        // The author cannot fix claims about documents that have changed.
         let cited: BTreeSet<String> = brief
             .citations
             .iter()
@@ -317,8 +318,8 @@ impl Check for BriefCheck {
     }
 }
 
-/// The verdict, unless something stands in its way that no worker can mend: the process has too many files open, or a
-/// source file is gone or changed.
+/// Turns a verdict into an error if it has a violation that no worker can fix: the process has too many open files, or
+/// a source file is missing or changed.
 fn unhindered(verdict: Verdict) -> Result<Verdict, NativeError> {
     let hindrances = [ReasonCode::DescriptorsExhausted, ReasonCode::InputChanged];
     let found = hindrances.iter().find_map(|reason| {
@@ -354,7 +355,7 @@ fn versioned(spec: &JobSpec, wishes: Value) -> Value {
     }
 }
 
-/// Drops the built-in model's claims whose quotations could not be located. It would repeat them if it were asked again.
+/// Drops the built-in model's claims whose quotations could not be located. A retry would only repeat them.
 fn located(mut report: Report<Findings>) -> Report<Findings> {
     if let Some(evidence) = &mut report.evidence {
         evidence.retain(&mut report.body.claims, |claim| {
@@ -368,7 +369,7 @@ fn quoted_in(reports: &[Report<Findings>]) -> BTreeSet<String> {
     compose::quoted_in(reports.iter().map(|report| &report.body))
 }
 
-/// What readers have reported.
+/// Decodes the readers' reports.
 fn reports(task: &TaskView) -> Result<Vec<Report<Findings>>, AgentFailure> {
     let decoded = task.outputs.iter().map(|body| {
         let digest = body.digest();
@@ -378,7 +379,8 @@ fn reports(task: &TaskView) -> Result<Vec<Report<Findings>>, AgentFailure> {
     decoded.collect()
 }
 
-/// An answer that fits its contract as a value. Where the two differ, the answer is told so.
+/// Deserializes a response that has passed its contract. If the type and the contract disagree, the error is returned
+/// as a violation.
 fn read<T: DeserializeOwned>(value: Value) -> Result<T, Vec<Violation>> {
     serde_json::from_value(value).map_err(|error| {
         vec![Violation {
@@ -393,7 +395,7 @@ fn judged_brief(body: &[u8]) -> Option<Material> {
     judged(&compose::claims_of(&brief))
 }
 
-/// Claims as a critic is asked about them; nothing where there are none.
+/// Returns the claims as input for a critic, or `None` if there are none.
 fn judged(claims: &[Finding]) -> Option<Material> {
     let material = Material {
         data: fields(json!({ "kind": "judge" })),
@@ -430,8 +432,8 @@ fn limits(output: Limits, claims_max: u32) -> Map<String, Value> {
     }))
 }
 
-/// A path as it stands in a prompt: quoted, with line breaks and control characters escaped, so that a file's name
-/// cannot pose as a line of the prompt.
+/// Formats a path for a prompt: quoted, with line breaks and control characters escaped, so that a file name cannot
+/// pose as a line of the prompt.
 fn quoted(path: &str) -> String {
     Value::from(path).to_string()
 }

@@ -1,4 +1,5 @@
-//! Native checks that suit any work: quotations must stand where they say, and answers known beforehand give a score.
+//! Native checks for any artifact: one verifies quotations against their documents, and one scores it against known
+//! answers.
 
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::listed;
@@ -16,10 +17,10 @@ pub const QUOTES: &str = "quotes";
 /// The name of [`Answers`] in bundles.
 pub const ANSWERS: &str = "answers";
 
-/// Most violations that are told at once.
+/// Maximum number of violations in one verdict.
 const VIOLATIONS_MAX: usize = 20;
 
-/// The starts of an answer which says that the documents have none.
+/// Prefixes by which an answer admits that the documents contain none.
 const ADMISSIONS: [&str; 6] = [
     "not found",
     "no answer",
@@ -29,15 +30,16 @@ const ADMISSIONS: [&str; 6] = [
     "the document does not say",
 ];
 
-/// Holds every quotation of the work to its document: each object with a text `quote`, and the path of the document in
-/// `path` beside it where the work is not about one document alone. The score is the share that stands.
+/// Verifies every quotation in an artifact against its document. A quotation is any object with a string `quote`, and
+/// with the document's path in `path` unless the task is about a single document. The score is the share of verified
+/// quotations.
 pub struct Quotes;
 
-/// Measures the work by what is known of its document beforehand (`review.answers` of the job): the score is the share
-/// of the known quotations that occur in the work. It rejects nothing.
+/// Scores an artifact by the share of its document's known answers (the job's `review.answers`) that it contains. It
+/// never rejects.
 pub struct Answers;
 
-/// A quotation, and where it stands in the work.
+/// A quotation and its JSON path in the artifact.
 struct Quoted<'a> {
     at: String,
     path: Option<&'a str>,
@@ -94,7 +96,8 @@ impl Check for Answers {
     }
 }
 
-/// Rejects an answer without quotations that follows one whose quotations were wrong, unless it claims nothing.
+/// Rejects an answer without quotations, unless it claims nothing. Used after a previous answer's quotations were
+/// wrong.
 pub fn reject_dropped_evidence(body: &[u8], contract: Option<&Contract>) -> Option<Verdict> {
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let schema = contract.map_or_else(String::new, |contract| contract.schema.schema.to_string());
@@ -120,14 +123,14 @@ fn stated_values(value: &Value) -> Vec<&Value> {
     }
 }
 
-/// Whether a text says that nothing was found, with no second clause that could claim something.
+/// Whether a text only states that nothing was found, with no second clause that could claim something.
 fn is_admission(text: &str) -> bool {
     let text = text.trim().trim_end_matches('.').to_lowercase().replace('_', " ");
     let breaks = [". ", ",", ";", ":", "(", "\n", " - ", "–", "—", " but "];
     ADMISSIONS.iter().any(|phrase| text.starts_with(phrase)) && !breaks.iter().any(|mark| text.contains(mark))
 }
 
-/// Every object with a quotation, in the order of the work.
+/// Collects every quotation in a value, recursively.
 fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
     match value {
         Value::Object(fields) => {
@@ -159,7 +162,7 @@ fn gather<'a>(value: &'a Value, at: &str, found: &mut Vec<Quoted<'a>>) {
     }
 }
 
-/// Why a quotation does not stand; nothing where it does.
+/// Returns the reason why a quotation fails verification, or `None` if it passes.
 fn flaw(
     quoted: &Quoted<'_>,
     about: Option<&str>,
@@ -191,7 +194,7 @@ fn rejected(reason: ReasonCode, detail: String) -> Verdict {
     }
 }
 
-/// A share in thousandths; nothing of nothing.
+/// Returns `part / whole` in thousandths, or `None` if `whole` is zero.
 fn share(part: usize, whole: usize) -> Option<u32> {
     let milli = (part * 1000).checked_div(whole)?;
     u32::try_from(milli).ok()

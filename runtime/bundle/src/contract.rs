@@ -1,4 +1,4 @@
-//! Contracts: the JSON Schemas that answers and outputs are held to.
+//! Contracts: the JSON Schemas that model responses and outputs are validated against.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -13,28 +13,27 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-/// Most violations that are told of one value.
+/// Maximum number of violations reported for one value.
 const VIOLATIONS_MAX: usize = 16;
 
-/// Most characters of one violation.
 const VIOLATION_CHARS_MAX: usize = 300;
 
-/// The field of an answer that holds what its agent has learned.
+/// The field of a response that holds the agent's lessons.
 const LESSONS: &str = "lessons";
 
-/// A schema, ready to hold values to it.
+/// A JSON Schema with its validator.
 #[derive(Debug)]
 pub struct Contract {
-    /// The schema as a request names it.
+    /// The named schema that is sent in model requests.
     pub schema: AnswerSchema,
-    /// The tokens that it takes in a prompt.
+    /// The estimated size of the schema in a prompt.
     pub tokens: u64,
     rules: Arc<Rules>,
-    /// Whether the field for lessons is no part of the work.
+    /// Whether the `lessons` field was added, and so is not part of the output.
     has_lessons: bool,
 }
 
-/// A schema that is compiled on first use: most runs use few of their bundle's contracts.
+/// A schema that is compiled on first use, because most runs use few of their bundle's contracts.
 #[derive(Debug)]
 struct Rules {
     schema: Arc<Value>,
@@ -42,14 +41,14 @@ struct Rules {
 }
 
 impl Contract {
-    /// Compiles a schema, or says why it is invalid.
+    /// Compiles a schema, or returns the reason why it is invalid.
     pub fn new(name: &str, schema: Arc<Value>) -> Result<Self, String> {
         let contract = Self::lazy(name, schema);
         contract.validator()?;
         Ok(contract)
     }
 
-    /// Takes a schema that was checked before, and compiles it on first use. No value fits an invalid one.
+    /// Wraps a schema that was already checked, and compiles it on first use. An invalid schema rejects every value.
     pub fn lazy(name: &str, schema: Arc<Value>) -> Self {
         Self {
             tokens: usual_tokens(schema.to_string().len()),
@@ -75,7 +74,8 @@ impl Contract {
         compiled.as_ref().map_err(String::as_str)
     }
 
-    /// The same for a model that is shown a narrower schema. Whatever it answers is held to the whole one.
+    /// Replaces the schema that the model is shown with a narrower one. Responses are still validated against the
+    /// original.
     #[must_use]
     pub fn shown_as(self, schema: Value) -> Self {
         Self {
@@ -88,7 +88,8 @@ impl Contract {
         }
     }
 
-    /// The same for an answer that may hold lessons beside the work; nothing where it has no room for a further field.
+    /// Returns a copy whose schema has an extra `lessons` field, or `None` if the schema has no `properties` or already
+    /// has that field.
     #[must_use]
     pub fn with_lessons(&self, version: PromptVersion) -> Option<Self> {
         static LESSONS_SCHEMA: OnceLock<Value> = OnceLock::new();
@@ -104,15 +105,15 @@ impl Contract {
         );
         let contract = Self::lazy(&self.schema.name, Arc::new(schema));
         Some(Self {
-            // A lesson out of form spoils no good answer, so the work alone is held to its contract.
+            // A malformed lesson must not spoil a good response, so only the output is validated.
             rules: Arc::clone(&self.rules),
             has_lessons: true,
             ..contract
         })
     }
 
-    /// Takes away the fields that are null where they may not be. Servers that hold a model to a schema have it write every
-    /// field, and null is how it says that there is nothing to say.
+    /// Removes the fields that are null although the schema forbids it. Servers that enforce a schema make the model
+    /// write every field, and it writes null for the ones it would omit.
     pub fn drop_nulls(&self, value: &mut Value) {
         let Ok(validator) = self.validator() else { return };
         let errors = validator.iter_errors(value);
@@ -128,13 +129,13 @@ impl Contract {
         }
     }
 
-    /// Whether a value fits.
+    /// Returns whether a value satisfies the contract.
     pub fn fits(&self, value: &Value) -> bool {
         self.validator()
             .is_ok_and(|validator| validator.is_valid(&self.work_of(value)))
     }
 
-    /// The work in a value, whatever its form.
+    /// Like [`Self::work_in`], but borrows the value if it has no lessons.
     fn work_of<'a>(&self, value: &'a Value) -> Cow<'a, Value> {
         if self.has_lessons && value.get(LESSONS).is_some() {
             Cow::Owned(self.work_in(value.clone()))
@@ -143,7 +144,7 @@ impl Contract {
         }
     }
 
-    /// The work in a value that fits: what is left without the lessons beside it.
+    /// Removes the lessons from a response, leaving the output.
     pub fn work_in(&self, mut value: Value) -> Value {
         if let Some(fields) = value.as_object_mut().filter(|_| self.has_lessons) {
             fields.remove(LESSONS);
@@ -151,7 +152,7 @@ impl Contract {
         value
     }
 
-    /// Why a value does not fit, each with its place; none where it does.
+    /// Returns a value's violations, each with its JSON path. Empty if the value is valid.
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
         let violation = |detail: String| Violation {
             reason: ReasonCode::ContractViolation,
@@ -177,8 +178,8 @@ impl Contract {
     }
 }
 
-/// The places of the nulls that are all that an error is about; `None` where something else is wrong as well. Of a value that may
-/// have one of several forms, they are those of the first form that it has without them.
+/// Returns the paths of the nulls that cause an error, or `None` if it also has another cause. For `anyOf` and `oneOf`,
+/// uses the first alternative that fails only because of nulls.
 fn refused_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
     if error.instance().is_null() {
         return Some(vec![error.instance_path().to_string()]);
@@ -193,7 +194,7 @@ fn refused_nulls(error: &ValidationError<'_>) -> Option<Vec<String>> {
     }
 }
 
-/// The schema of a type, in the form that providers take: self-contained, without references or a meta schema.
+/// Returns the schema of a type in the form that providers accept: self-contained, without references or a meta schema.
 pub fn schema_of<T: JsonSchema>() -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.inline_subschemas = true;
@@ -201,7 +202,7 @@ pub fn schema_of<T: JsonSchema>() -> Value {
     });
     let mut schema = settings.into_generator().into_root_schema_for::<T>().to_value();
     if let Some(root) = schema.as_object_mut() {
-        // These name the type and its place in our sources, which tells a model nothing.
+        // These describe the Rust type, which is of no use to a model.
         root.remove("title");
         root.remove("description");
     }
@@ -209,7 +210,7 @@ pub fn schema_of<T: JsonSchema>() -> Value {
     schema
 }
 
-/// Drops formats such as `uint32`: they are no part of JSON Schema, and some providers refuse what they do not know.
+/// Removes formats such as `uint32`. They are not part of JSON Schema, and some providers reject unknown formats.
 fn without_widths(schema: &mut Value) {
     match schema {
         Value::Object(fields) => {

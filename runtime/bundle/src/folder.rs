@@ -1,21 +1,21 @@
-//! Reads a bundle from the files of a folder, and says what is wrong with each.
+//! Reads a bundle from the files of a folder, and reports the problems in each.
 //!
 //! ```text
-//! bundle.toml               name, version, description, usual plan, settings of `bash`
+//! bundle.toml               name, version, description, default plan, settings of `bash`
 //! roles/reviewer.md         front matter and instructions
 //! contracts/review.json     JSON Schema of an answer or an output
-//! plans/default.toml        a plan that a job can ask for by name
+//! plans/default.toml        a plan that a job can select by name
 //! tools/rates.toml          a tool: a program or an HTTP request
 //! tools/stock.py            a tool that is a Python function
 //! programs/count.py         files that its programs need
-//! knowledge/prior.jsonl     what is known from the start, one lesson a line
+//! knowledge/prior.jsonl     initial knowledge, one lesson per line
 //! skills/pdf/SKILL.md       an Agent Skill, with its other files
 //! .mcp.json, mcp.lock.json  MCP servers, and their tools as they were reviewed
 //! policy.toml               rules that tighten the operator's policy
 //! ```
 //!
-//! Evals lie beside them in `evals/`. They are no part of the bundle: only `anthill eval` reads them. A folder of agent
-//! files is a bundle too; [`Layout`] selects its files.
+//! Evals are stored next to them in `evals/`. They are not part of the bundle: only `anthill eval` reads them. A folder
+//! of agent files is a bundle too; [`Layout`] selects its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -57,47 +57,43 @@ pub use self::servers::SERVERS;
 pub use self::skills::SKILLS;
 pub use self::tools::{TOOLS, ToolFile};
 
-/// The file that names a bundle. It is optional.
+/// The optional manifest file, which names the bundle.
 pub const MANIFEST: &str = "bundle.toml";
 
 /// The optional file with a bundle's policy rules.
 pub const POLICY: &str = "policy.toml";
 
-/// Maximum size of that file.
 const POLICY_BYTES_MAX: usize = 64 * 1024;
 
 /// The folder of the files that programs need.
 pub const PROGRAMS: &str = "programs";
 
-/// The folder of what is known from the start.
+/// The folder with the bundle's initial knowledge.
 pub const KNOWLEDGE: &str = "knowledge";
 
-/// The files of a folder: their paths below it, with `/`, and what they hold.
+/// The contents of a folder's files, by relative path with `/` separators.
 pub type Files = BTreeMap<String, Vec<u8>>;
 
-/// What bundles can name of the program that runs them.
+/// The natives, tools and programs of the runtime that a bundle may refer to.
 #[derive(Debug, Clone, Default)]
 pub struct Known {
-    /// Native parts.
     pub natives: NativeNames,
-    /// Tools.
+    /// The names of the built-in tools.
     pub tools: BTreeSet<String>,
-    /// Whether a program of this name or path can be started; everything counts as one where this is left out.
+    /// Checks whether a program with this name or path can be started. If `None`, every program is assumed to exist.
     pub has_program: Option<fn(&str) -> bool>,
     /// Whether to skip checking schemas and templates, because a test checks them.
     pub skips_checks: bool,
 }
 
-/// Something that is wrong with a file.
+/// A problem in a bundle's file, with its location and a remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Flaw {
-    /// Its path in the folder.
+    /// The file's path in the folder.
     pub file: String,
-    /// The line, from 1; 0 where the whole file is meant.
+    /// The 1-based line, or 0 for the whole file.
     pub line: usize,
-    /// What is wrong.
     pub message: String,
-    /// What to do about it.
     pub remedy: String,
 }
 
@@ -116,30 +112,30 @@ impl fmt::Display for Flaw {
     }
 }
 
-/// What was read of a folder.
+/// The result of reading a bundle: its contents and diagnostics.
 #[derive(Debug, Default)]
 pub struct Reading {
-    /// The bundle as far as it could be read; good for work only where there are no flaws.
+    /// The bundle, which may be incomplete. It is usable only if `flaws` is empty.
     pub bundle: Bundle,
-    /// The files that its programs need.
+    /// The files that the bundle's programs need.
     pub files: ProgramFiles,
-    /// The programs that it needs to find on the machine.
+    /// The programs that must be installed on the machine.
     pub installed: BTreeSet<String>,
-    /// The enabled servers of its `.mcp.json`.
+    /// The enabled servers in `.mcp.json`.
     pub servers: Vec<Arc<McpServer>>,
-    /// The names of all its servers, including the disabled ones.
+    /// The names of all servers, including the disabled ones.
     pub server_names: BTreeSet<String>,
-    /// What is wrong, by file and line.
+    /// The errors, sorted by file and line.
     pub flaws: Vec<Flaw>,
     /// Errors that only `bundle check` reports: the bundle still loads, because it may run on a machine without a sandbox.
     pub check_errors: Vec<Flaw>,
-    /// What was passed over and harms nothing.
+    /// Harmless problems, such as ignored files.
     pub warnings: Vec<Flaw>,
-    /// Whether some role or plan is missing in the bundle, because its file could not be read.
+    /// Whether a role or plan is missing from the bundle because its file could not be read.
     pub is_partial: bool,
     /// The file of each role, by the role's name.
     pub role_files: BTreeMap<String, String>,
-    /// The lines on which the nodes of plans are named, by the plan's and the node's name.
+    /// The line on which each plan node is defined, by plan name and node name.
     pub lines: BTreeMap<String, BTreeMap<String, usize>>,
 }
 
@@ -177,12 +173,12 @@ pub struct BashSettings {
     pub may: Permits,
 }
 
-/// Reads a bundle.
+/// Parses and validates a bundle's files.
 pub fn read(files: &Files, known: &Known) -> Reading {
     read_with_tools(files, known, &BTreeMap::new())
 }
 
-/// Reads a bundle that also has these tools, unless its files define tools of the same names.
+/// Like [`read`], but adds `tools`, unless the files define tools with the same names.
 pub fn read_with_tools(files: &Files, known: &Known, tools: &BTreeMap<String, OwnTool>) -> Reading {
     let mut reader = Reader {
         files,
@@ -225,13 +221,13 @@ struct Reader<'a> {
     /// The roles whose files have no `anthill` key.
     agent_files: BTreeSet<String>,
     reading: Reading,
-    /// The file that is read.
+    /// The file currently being read.
     file: String,
     /// The lines of each role's `checks`, `takes` and `delegates`.
     places: BTreeMap<String, [usize; 3]>,
-    /// The Python files that are meant as tools and are invalid, by name. That is an error only if a role lists the tool.
+    /// The errors of invalid Python tool files, by tool name. Each counts as an error only if a role lists the tool.
     invalid_functions: BTreeMap<String, Flaw>,
-    /// The directory of each skill, with its slash.
+    /// The directory of each skill, with a trailing slash.
     skills: BTreeMap<String, String>,
 }
 
@@ -259,7 +255,7 @@ impl<'a> Reader<'a> {
         self.flaw(misread.line, misread.message.as_str(), misread.code.remedy);
     }
 
-    /// The files of a subfolder with an ending, each with the name that it gives what it holds.
+    /// Returns the path, stem and contents of each file directly in `folder` with the given ending.
     fn named(&self, folder: &str, ending: &str) -> Vec<(String, String, &'a [u8])> {
         let files = self.files.iter().filter_map(|(path, bytes)| {
             let name = path
@@ -280,7 +276,7 @@ impl<'a> Reader<'a> {
         text.ok()
     }
 
-    /// Begins with a file of a name that something can have.
+    /// Makes `path` the current file and returns whether `name` is valid. An invalid name is reported as an error.
     fn begin(&mut self, path: String, name: &str) -> bool {
         self.file = path;
         if !is_name(name) {
@@ -329,7 +325,7 @@ impl<'a> Reader<'a> {
             self.program(line_of(&text, BASH), &program);
             self.reading.bundle.bash = Some(program);
         }
-        // Where each role has an inferred plan of its own, a job chooses one.
+        // If each role has its own inferred plan, no default is needed: the job chooses one.
         let needs_default = manifest.usual_plan.is_some() || !self.reading.lines.is_empty();
         let bundle = &mut self.reading.bundle;
         let usual = manifest.usual_plan.unwrap_or_else(|| plans::usual(bundle));
@@ -343,7 +339,7 @@ impl<'a> Reader<'a> {
         bundle.version = manifest.version;
         bundle.description = manifest.description;
         bundle.usual_plan = usual;
-        // One that could not be read is told of in its own file.
+        // A role that could not be read is already reported for its file.
         if !has_roles && !self.reading.is_partial {
             self.flaw(0, "the bundle has no role", "add `roles/NAME.md`");
         }
@@ -384,7 +380,7 @@ impl<'a> Reader<'a> {
         self.reading.bundle.policy = self.text(bytes).map(|text| text.replace("\r\n", "\n"));
     }
 
-    /// Files that look like parts of the bundle and are none.
+    /// Warns about files that look like parts of the bundle but are ignored.
     fn unread(&mut self) {
         const ENDINGS: [(&str, &str); 5] = [
             ("roles/", ".md"),
@@ -415,7 +411,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The line of a key, from 1; the first one where it is not found.
+/// Returns the 1-based line of a key, or 1 if it is not found.
 fn line_of(text: &str, key: &str) -> usize {
     let is_key = |line: &str| {
         let rest = line.trim_start().trim_start_matches(['[', '{']).strip_prefix(key);

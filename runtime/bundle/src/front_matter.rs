@@ -1,7 +1,8 @@
-//! The file of a role: front matter between two lines of dashes, then the instructions.
+//! The parser of role files: front matter between two `---` lines, followed by the instructions.
 //!
-//! The top-level keys are those of the agent files of Claude Code, Copilot and `OpenCode`, so such a file loads unchanged.
-//! All other settings are under one key, `anthill`. With it the instructions are a template; without it they are literal text.
+//! The top-level keys are the same as in the agent files of Claude Code, Copilot and `OpenCode`, so such a file loads
+//! unchanged. All other settings are under one key, `anthill`. With it the instructions are a template; without it they
+//! are literal text.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ mod work;
 
 pub use self::work::{CheckText, RunText};
 
-/// The line around front matter.
+/// The delimiter of front matter.
 const DASHES: &str = "---";
 
 /// The front matter that precedes a role's instructions.
@@ -106,7 +107,7 @@ pub struct Own {
     /// the lowest expected cost per accepted result, and escalates to a larger one if checks reject the work. Default:
     /// the job's models.
     pub models: Vec<ModelName>,
-    /// How much the model reasons before it answers. Default: the job's `work.reasoning_effort`.
+    /// The model's reasoning effort. Default: the job's `work.reasoning_effort`.
     pub reasoning_effort: Option<Effort>,
     /// Sampling temperature. Default: the job's `work.temperature`.
     pub temperature: Option<Temperature>,
@@ -143,19 +144,19 @@ pub struct Own {
     pub card: Option<Card>,
     /// The roles to which the tool `delegate` may give subtasks; listing any grants that tool. Default: this role.
     pub delegates: Vec<String>,
-    /// Maximum depth of subtasks below this role's task, 1 to 8. Default: 8, or 2 where a role would work below itself.
+    /// Maximum depth of subtasks below this role's task, 1 to 8. Default: 8, or 2 if a role would work below itself.
     pub depth_max: Option<u32>,
     /// Tokens of turns after which the model summarizes its conversation and continues from the summary; at least 500.
     /// Default: never.
     pub compact_tokens: Option<u32>,
     /// Runs each subtask and map item of this role as a child job, which a cluster places on any node.
     pub spread: bool,
-    /// How often a failed subtask of this role starts over, 0 to 8. Default: 0.
+    /// Maximum number of restarts of a failed subtask of this role, 0 to 8. Default: 0.
     pub restarts: Option<u32>,
     /// Makes a failed subtask of this role fail the task that delegated it, and cancel that task's other subtasks.
     pub required: bool,
-    /// How this role restarts the subtasks that it delegates, such as `{strategy: one_for_all, restarts: 3, within: 1m}`. It replaces
-    /// their roles' `restarts` and `required`.
+    /// The restart policy for the subtasks that this role delegates, such as
+    /// `{strategy: one_for_all, restarts: 3, within: 1m}`. It replaces their roles' `restarts` and `required`.
     pub supervise: Option<Supervision>,
     /// The fields of its answer, instead of `output`. Each is `string`, `number`, `integer`, `boolean`, a list of allowed values, a
     /// sentence that describes a string, or a JSON Schema. The instructions can then name the columns of a table as `{{ COLUMN }}`.
@@ -163,7 +164,7 @@ pub struct Own {
 }
 
 impl Own {
-    /// What is wrong with the models that are named, and what to do about it.
+    /// Validates `models`, and returns an error message and its remedy if it is invalid.
     pub(crate) fn flaw_of_models(&self) -> Option<(String, &'static str)> {
         let models = &self.models;
         let most = RoutingSpec::MODELS_MAX;
@@ -189,21 +190,20 @@ impl Own {
     }
 }
 
-/// A role's file, taken apart.
+/// A role file, split into front matter and instructions.
 pub(crate) struct RoleFile<'a> {
     pub(crate) front: FrontMatter,
     /// Every top-level key of the front matter.
     pub(crate) keys: Map<String, Value>,
-    /// The first error in front matter that had to be repaired.
+    /// The first YAML error, if the front matter had to be repaired.
     repaired: Option<Misread>,
     /// The front matter as text, to find the line of a key.
     pub(crate) head: &'a str,
     pub(crate) body: &'a str,
-    /// Lines above the instructions.
+    /// Number of lines above the instructions.
     pub(crate) lines_before: usize,
 }
 
-/// A warning about front matter.
 pub(crate) struct Note {
     pub(crate) line: usize,
     pub(crate) message: String,
@@ -216,12 +216,12 @@ impl RoleFile<'_> {
         !self.keys.contains_key("anthill")
     }
 
-    /// Whether the front matter has a key that agents have.
+    /// Whether the front matter has a key that is typical of agent files.
     pub(crate) fn describes_agent(&self) -> bool {
         self.keys.keys().any(|key| keys::is_of_agents(key))
     }
 
-    /// Returns the line of a top-level key in the file, from 1.
+    /// Returns the 1-based line of a top-level key in the file.
     pub(crate) fn line_of(&self, key: &str) -> usize {
         line_of(self.head, key)
     }
@@ -255,7 +255,7 @@ impl RoleFile<'_> {
     }
 }
 
-/// Takes the file of a role apart. A file without front matter is all instructions.
+/// Parses a role file. A file without front matter consists only of instructions.
 pub(crate) fn read(text: &str) -> Result<RoleFile<'_>, Misread> {
     let Some((head, body)) = split(text)? else {
         return Ok(RoleFile {
@@ -317,7 +317,7 @@ fn split(text: &str) -> Result<Option<(&str, &str)>, Misread> {
     ))
 }
 
-/// Parses front matter. Errors have the lines of the whole file.
+/// Parses front matter. Line numbers in errors are relative to the whole file.
 fn parse(head: &str) -> Result<(FrontMatter, Map<String, Value>), Misread> {
     let in_file = |misread: Misread| Misread {
         line: misread.line + 1,

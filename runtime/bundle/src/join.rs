@@ -1,4 +1,4 @@
-//! The native role that puts outputs together: a bundle with one role for each item needs no other.
+//! The native role that combines outputs, so that a bundle with one per-item role needs no second role.
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::job::artifact::body_of;
@@ -7,10 +7,10 @@ use anthill_contracts::ports::native::{AnswerError, NativeRole, TaskView};
 use anthill_contracts::ports::sources::Sources;
 use serde_json::Value;
 
-/// The name under which it is registered, and that of the role in bundles that get it.
+/// The native's registered name, which is also the name of the role that is added to such bundles.
 pub const JOIN: &str = "join";
 
-/// Puts outputs together: texts one behind the other, anything else as a list.
+/// Combines outputs: as a JSON list if all are objects or arrays, and otherwise by concatenation.
 pub struct Join;
 
 impl NativeRole for Join {
@@ -27,7 +27,7 @@ impl NativeRole for Join {
     }
 }
 
-/// A role that does this with the outputs of another one.
+/// Returns a role that joins outputs of the contract `outputs`.
 pub fn joining(outputs: &str) -> RoleSpec {
     RoleSpec {
         description: "Puts the outputs of others together.".to_owned(),

@@ -1,9 +1,9 @@
 //! Parsing and validation of bundles, without I/O.
 //!
-//! [`folder::read`] turns files into a [`Bundle`](anthill_contracts::job::bundle::Bundle), or reports each problem with its line and a
-//! remedy. [`roles::Roles`] is a bundle with compiled templates and contracts.
+//! [`folder::read`] turns files into a [`Bundle`](anthill_contracts::job::bundle::Bundle), or reports each problem with
+//! its line and a remedy. [`roles::Roles`] is a bundle with compiled templates and contracts.
 //!
-//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
+//! This crate may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 pub mod checks;
 pub mod contract;

@@ -1,4 +1,4 @@
-//! The roles of a job, ready to work: templates parsed, contracts compiled.
+//! A job's roles, with their templates parsed and their contracts prepared.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,7 +29,7 @@ use crate::contract::{Contract, schema_of};
 use crate::templates::{self, BuiltIn, Slot};
 use crate::v1;
 
-/// The role of a model that writes plans, which no bundle brings.
+/// The name of the built-in role that writes plans. No bundle defines it.
 const PLANNER: &str = "#planner";
 
 /// Maximum number of violations reported for one call's arguments.
@@ -38,11 +38,11 @@ const MISFITS_MAX: usize = 4;
 /// The contract of a critic's opinion, which every bundle has.
 pub const OPINION: &str = "opinion";
 
-/// The built-in tools for source code. Bundles written before them must not change: the wildcard does not grant them, plans do
-/// not call them, and a bundle's own tool may have the same name.
+/// The built-in tools for source code. Bundles that predate them must not change behaviour, so the wildcard does not
+/// grant them, plans do not call them, and a bundle's tool may have the same name.
 pub const CODE_TOOLS: [&str; 6] = ["glob", "grep", TOOLS[0], TOOLS[1], TOOLS[2], TOOLS[3]];
 
-/// Failed to make a bundle ready.
+/// An error in compiling or rendering a role's templates, or in resolving its contract.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotReady(String);
 
@@ -54,11 +54,11 @@ impl fmt::Display for NotReady {
 
 impl std::error::Error for NotReady {}
 
-/// A bundle whose roles are ready.
+/// A bundle with its roles compiled for use.
 #[derive(Debug)]
 pub struct Roles {
     version: PromptVersion,
-    /// The same roles with the first version of the prompts, built on first use.
+    /// A copy with the first version of the prompts, built on first use.
     first_version: OnceLock<Arc<Self>>,
     bundle: Arc<Bundle>,
     files: Arc<ProgramFiles>,
@@ -67,39 +67,36 @@ pub struct Roles {
     tools: BTreeMap<String, ToolSpec>,
     environment: Environment<'static>,
     ready: BTreeMap<String, Arc<ReadyRole>>,
-    /// Built on first use: few jobs have a model write their plan.
+    /// Built on first use, because few jobs have a model write their plan.
     planner: OnceLock<Arc<ReadyRole>>,
     params: Option<Contract>,
-    /// Contracts of the arguments of the bundle's tools.
+    /// The argument contracts of the bundle's tools.
     arguments: BTreeMap<String, Contract>,
 }
 
-/// One role, ready to work.
+/// A compiled role.
 #[derive(Debug)]
 pub struct ReadyRole {
-    /// Its name.
     pub name: String,
-    /// What it is.
     pub spec: Arc<RoleSpec>,
-    /// The address of its words and rules: another role, another address.
+    /// A hash of the role's definition, contract and prompts, which changes whenever they do.
     pub digest: Digest,
-    /// What its model's answer must fit; nothing where that is plain text.
+    /// The contract for the model's response, or `None` for plain text.
     contract: Option<Contract>,
-    /// The same for an answer that may hold lessons.
+    /// Like `contract`, but with a field for lessons.
     teaching: Option<Contract>,
     is_told: bool,
     /// The tools that the wildcard does not grant.
     named_only: Vec<String>,
 }
 
-/// Whether a role makes something that a plan can use by naming it: a critic gives an opinion, and a tool is named by
-/// itself.
+/// Whether a plan can name a role to produce an artifact. This excludes critics and the roles that wrap tools.
 pub fn works(role: &RoleSpec) -> bool {
     role.output != OPINION && !role.is_of_tool()
 }
 
-/// Whether who does the work of a role is told in words what was learned: a program is that speaks the protocol, and a model
-/// whose first turn has room for it.
+/// Whether a role receives recalled signals: it is an SDK worker, a program that speaks the protocol, or a model whose
+/// first message includes them.
 pub(crate) fn is_told(role: &RoleSpec) -> bool {
     match &role.run {
         Run::Native(_) | Run::Tool(_) => false,
@@ -110,13 +107,14 @@ pub(crate) fn is_told(role: &RoleSpec) -> bool {
 }
 
 impl ReadyRole {
-    /// What an answer must fit; nothing where it is plain text.
+    /// Returns the contract for a response, or `None` for plain text. With `takes_lessons`, it includes a field for
+    /// lessons if possible.
     pub fn contract(&self, takes_lessons: bool) -> Option<&Contract> {
         let teaching = self.teaching.as_ref().filter(|_| takes_lessons);
         teaching.or(self.contract.as_ref())
     }
 
-    /// The tools that it may call, of those that there are.
+    /// Filters the available tools to the ones that the role may call.
     pub fn tools<'a>(&'a self, there: &'a [ToolSpec]) -> impl Iterator<Item = &'a ToolSpec> {
         let names = &self.spec.tools;
         there.iter().filter(move |tool| {
@@ -126,8 +124,8 @@ impl ReadyRole {
         })
     }
 
-    /// Why the body of an output does not fit the contract of this role; none where it does, or where a composer answers for
-    /// the form.
+    /// Validates an output against the role's contract. Returns no violations if the contract describes the model's
+    /// response instead, as it does with a composer.
     pub fn violations(&self, body: &[u8]) -> Vec<Violation> {
         let is_answer = self.spec.compose.is_none() && self.spec.answer.is_none();
         let Some(contract) = self.contract.as_ref().filter(|_| is_answer) else {
@@ -142,35 +140,33 @@ impl ReadyRole {
         }
     }
 
-    /// Whether its work is JSON, and no text that may look like it.
+    /// Whether the role's output is JSON, as opposed to text that may look like it.
     pub fn makes_data(&self) -> bool {
         self.spec.output != TEXT
     }
 
-    /// Whether its answers have room for what was learned.
+    /// Whether the role's responses can include lessons.
     pub const fn takes_lessons(&self) -> bool {
         self.teaching.is_some()
     }
 
-    /// Whether who does its work is told in words what was learned.
     pub const fn is_told(&self) -> bool {
         self.is_told
     }
 
-    /// Whether a model does its work.
+    /// Whether a model runs the role.
     pub fn is_model(&self) -> bool {
         self.spec.run == Run::Model
     }
 
-    /// Whether the knowledge has anything to do with its work: with the words that it is told, or with the model that
-    /// is chosen.
+    /// Whether knowledge affects the role, through the signals that it receives or the choice of its model.
     pub fn learns(&self) -> bool {
         self.is_model() || self.is_told
     }
 }
 
 impl Roles {
-    /// Makes a bundle ready. One that was read by [`crate::folder`] always can be.
+    /// Compiles a bundle's roles. This always succeeds for a bundle that [`crate::folder`] has accepted.
     pub fn new(bundle: Arc<Bundle>) -> Result<Self, NotReady> {
         Self::with_prompts(bundle, PromptVersion::CURRENT)
     }
@@ -216,7 +212,7 @@ impl Roles {
         })
     }
 
-    /// Returns the roles of a changed copy of the bundle, with the same files and the same tools of the node.
+    /// Returns the roles of a modified copy of the bundle, with the same files and node tools.
     pub fn with_bundle(&self, bundle: Bundle) -> Result<Self, NotReady> {
         self.rebuilt(Arc::new(bundle), self.version)
     }
@@ -229,12 +225,12 @@ impl Roles {
             .with_node_tools(&tools))
     }
 
-    /// Returns the version of its built-in prompts.
+    /// Returns the version of the built-in prompts.
     pub const fn version(&self) -> PromptVersion {
         self.version
     }
 
-    /// Whether it has the first version of the prompts, whose requests must never change.
+    /// Whether these roles use the first version of the prompts, whose requests must never change.
     pub fn is_v1(&self) -> bool {
         self.version == PromptVersion::V1
     }
@@ -252,12 +248,12 @@ impl Roles {
         Arc::clone(older)
     }
 
-    /// Returns a text of the runtime as its version of the prompts words it.
+    /// Converts a runtime message to its wording in this version of the prompts.
     pub fn worded(&self, text: impl Into<String>) -> String {
         v1::text(self.version, text.into())
     }
 
-    /// The same with the files that programs of the bundle need.
+    /// Sets the files that the bundle's programs need.
     #[must_use]
     pub fn with_files(self, files: ProgramFiles) -> Self {
         let files = Arc::new(files);
@@ -272,11 +268,11 @@ impl Roles {
         }
     }
 
-    /// The same on a node that has these tools beside those of the bundle. Each that only reads has a role in which nodes
-    /// of a plan call it; a bundle holds none for it, so that its address does not depend on the node.
+    /// Adds the node's tools to the bundle's. Each read-only tool gets a role through which plan nodes call it. The
+    /// bundle does not contain these roles, so that its digest does not depend on the node.
     #[must_use]
     pub fn with_node_tools(mut self, there: &[ToolSpec]) -> Self {
-        // A job that began with a tool of its bundle goes on with it, also where the node has got one of that name since.
+        // A job keeps using its bundle's tool even if the node has since gained one with the same name.
         let others = there
             .iter()
             .filter(|tool| !self.bundle.tools.contains_key(&tool.name));
@@ -292,34 +288,33 @@ impl Roles {
         self
     }
 
-    /// No roles: for those who look at a job and let no agent work on it.
+    /// Returns an empty set of roles, for callers that inspect a job without running agents.
     pub fn none() -> Arc<Self> {
         static NONE: OnceLock<Arc<Roles>> = OnceLock::new();
         let none = || Self::new(Arc::default()).expect("the planner is compiled in, and filled by a test");
         Arc::clone(NONE.get_or_init(|| Arc::new(none())))
     }
 
-    /// The bundle.
     pub const fn bundle(&self) -> &Arc<Bundle> {
         &self.bundle
     }
 
-    /// The files that programs of the bundle need.
+    /// Returns the files that the bundle's programs need.
     pub const fn files(&self) -> &Arc<ProgramFiles> {
         &self.files
     }
 
-    /// The tools that the bundle brings.
+    /// Returns the tools that the bundle defines.
     pub const fn own_tools(&self) -> &Arc<OwnTools> {
         &self.own_tools
     }
 
-    /// The tool with this name: the bundle's own, or one that the node has.
+    /// Looks up a tool of the bundle or of the node.
     pub fn tool(&self, name: &str) -> Option<&ToolSpec> {
         self.tools.get(name)
     }
 
-    /// The tools that nodes of a plan may call.
+    /// Returns the tools that plan nodes may call.
     pub fn callable(&self) -> impl Iterator<Item = &ToolSpec> {
         let tools = self.tools.values();
         let is_shared = |tool: &ToolSpec| {
@@ -330,7 +325,7 @@ impl Roles {
         tools.filter(move |tool| is_shared(tool) || self.bundle.tools.contains_key(&tool.name))
     }
 
-    /// Returns what is wrong with arguments for a tool of the bundle, if anything.
+    /// Validates the arguments for one of the bundle's tools, and returns the error message, if any.
     pub fn misfit(&self, tool: &str, args: &serde_json::Value) -> Option<String> {
         if json_bytes(args) > ARGUMENTS_BYTES_MAX {
             return Some(format!("the arguments exceed {ARGUMENTS_BYTES_MAX} bytes"));
@@ -347,25 +342,24 @@ impl Roles {
             .then(|| self.worded("the arguments do not match the schema: ") + &details.join("; "))
     }
 
-    /// All tools that agents of the job may be offered: those that the node has, and the bundle's own.
+    /// Returns all tools that the job's agents may be offered: the node's tools in `there`, and the bundle's.
     pub fn tools_beside(&self, there: &Arc<[ToolSpec]>) -> Arc<[ToolSpec]> {
         if self.own_tools.tools.is_empty() && !self.is_v1() {
             return Arc::clone(there);
         }
         let tools = &self.own_tools.tools;
         let own = tools.iter().map(|(name, tool)| tool.spec(name));
-        // A job that began with a tool goes on with it, also where the node has got one of that name since.
+        // A job keeps using its bundle's tool even if the node has since gained one with the same name.
         let others = there.iter().filter(|tool| !tools.contains_key(&tool.name));
         let others = others.map(|tool| v1::tool(self.version, tool.clone()));
         others.chain(own).collect()
     }
 
-    /// The role with this name.
     pub fn get(&self, name: &str) -> Option<&Arc<ReadyRole>> {
         self.ready.get(name)
     }
 
-    /// The role of a model that writes plans.
+    /// Returns the built-in role that writes plans.
     pub fn planner(&self) -> &Arc<ReadyRole> {
         self.planner.get_or_init(|| {
             let contract = Some(contract_of_plans(&self.bundle));
@@ -379,18 +373,18 @@ impl Roles {
         })
     }
 
-    /// The contract for a job's `params`, if the bundle has one.
+    /// Returns the contract for a job's `params`, if the bundle has one.
     pub const fn params(&self) -> Option<&Contract> {
         self.params.as_ref()
     }
 
-    /// The node whose work the role of another one proposes to change: the nearest before it that makes something of the
-    /// same contract. Nothing for a role that proposes no change.
+    /// Returns the node whose output `node` proposes to change: the nearest earlier one with the same output contract.
+    /// Returns `None` if the node's role makes no proposals.
     pub fn changed_by<'a>(&self, plan: &'a Plan, node: &'a PlanNode) -> Option<&'a PlanNode> {
         self.changed_below(plan, node, node.role.as_ref()?)
     }
 
-    /// Returns the same for a role that works on a subtask of a node.
+    /// Like [`Self::changed_by`], but for a role that works on a subtask of `node`.
     pub fn changed_below<'a>(&self, plan: &'a Plan, node: &'a PlanNode, role: &str) -> Option<&'a PlanNode> {
         let role_of = |node: &PlanNode| self.bundle.role(node.role.as_ref()?);
         let own = self.bundle.role(role).filter(|role| role.proposes)?;
@@ -401,7 +395,7 @@ impl Roles {
         plan.before(node).into_iter().find(is_maker)
     }
 
-    /// The standing instructions of a role.
+    /// Renders a role's system prompt.
     pub fn system(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
         if role.spec.verbatim {
             return Ok(role.spec.system.clone());
@@ -409,7 +403,8 @@ impl Roles {
         self.filled(&Slot::System.of(&role.name), words)
     }
 
-    /// Returns the standing instructions of a role for a model that plays it, or its description if they need more values.
+    /// Renders a role's system prompt for a model that plays the role. Falls back to the role's description if the
+    /// prompt is empty or needs more variables.
     pub fn persona(&self, role: &ReadyRole, params: &serde_json::Map<String, serde_json::Value>) -> String {
         let words =
             minijinja::context! { params => Value::from(Serde(params)), can_post => false, lessons => false };
@@ -417,13 +412,13 @@ impl Roles {
         system.unwrap_or_else(|| role.spec.description.clone())
     }
 
-    /// Whether a role answers with the number of the statement that it selects.
+    /// Whether a role responds with the number of the statement that it selects.
     pub fn selects(&self, role: &str) -> bool {
         let output = self.get(role).map(|role| role.spec.output.as_str());
         output == Some(SELECTION) && !self.bundle.contracts.contains_key(SELECTION)
     }
 
-    /// The first turn of a role.
+    /// Renders a role's first user message.
     pub fn user(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
         match role.spec.user {
             Some(_) => self.filled(&Slot::User.of(&role.name), words),
@@ -431,7 +426,7 @@ impl Roles {
         }
     }
 
-    /// Returns the first message for a row of a table.
+    /// Renders the first user message for a row of a table.
     pub fn row(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
         match role.spec.user {
             Some(_) => self.user(role, words),
@@ -439,22 +434,23 @@ impl Roles {
         }
     }
 
-    /// Returns a built-in fragment that has no variables.
+    /// Renders a built-in fragment that has no variables.
     pub fn fragment(&self, name: &str) -> Result<String, NotReady> {
         self.filled(name, minijinja::context! {})
     }
 
-    /// The turn that tells a model what was wrong with its answer.
+    /// Renders the message that explains to a model why its response was rejected.
     pub fn rejected(&self, words: Value) -> Result<String, NotReady> {
         self.filled("rejected", words)
     }
 
-    /// The kind of a task of a role, by values of the task; nothing where that is no name of a kind.
+    /// Renders the scope of a role's task from the task's values. Returns `None` if rendering fails or the result is
+    /// not a valid scope.
     pub fn scope(&self, role: &ReadyRole, values: &BTreeMap<String, String>) -> Option<ScopePath> {
         if role.spec.scope.is_none() {
             return format!("work/{}", role.name).parse().ok();
         }
-        // A value that a task does not have counts as none, and templates may say what to take instead.
+        // A value that the task lacks is none rather than undefined, so templates can supply a default.
         let mut words: BTreeMap<&str, Option<&str>> = Slot::scope_words().map(|word| (word, None)).collect();
         words.extend(
             values
@@ -465,14 +461,14 @@ impl Roles {
         scope.ok()?.parse().ok()
     }
 
-    /// The role whose tasks are of this kind, as far as the beginning of the kind tells; else the one that plans.
+    /// Returns the role whose scope has the same first segment as `scope`, or else the planner.
     pub fn working_on(&self, scope: &ScopePath) -> &ReadyRole {
         let first = |path: &str| path.split('/').next().unwrap_or_default().to_owned();
         let wanted = first(scope.as_str());
         let mut roles = self.ready.values();
         let found = roles.find(|role| match role.spec.scope.as_deref() {
             Some(own) => first(own) == wanted,
-            // Critics work on what others have made, under its name.
+            // A critic has no scope of its own, and works under `review`.
             None => role.spec.output == OPINION && wanted == "review",
         });
         found.unwrap_or_else(|| self.planner())
@@ -514,7 +510,7 @@ impl ReadyRole {
         said.extend(BuiltIn::of(read).parts.map(|(_, text)| text.as_bytes()));
         said.extend(ways.iter().map(String::as_bytes));
         let digest = Digest::of_parts(said);
-        // The endpoint adds the lessons to the calls of a text filter, which cannot read them itself.
+        // The model endpoint adds the lessons to a text filter's calls, because the filter cannot read them itself.
         let calls_endpoint = matches!(&role.run, Run::Program(program) if program.may.network.has_endpoint());
         Self {
             name: name.to_owned(),
@@ -530,8 +526,8 @@ impl ReadyRole {
     }
 }
 
-/// The role in which nodes of a plan call a tool that the node has. Such a tool looks through the job's documents, and
-/// answers in words.
+/// Builds the role through which plan nodes call one of the node's tools. Such a tool reads the job's documents and
+/// returns text.
 fn calling(tool: &ToolSpec) -> RoleSpec {
     RoleSpec {
         description: tool.description.clone(),
@@ -578,7 +574,7 @@ fn add(environment: &mut Environment<'static>, name: &str, role: &RoleSpec) -> R
     Ok(())
 }
 
-/// What the answer of a role's model must fit.
+/// Returns the contract for the response of a role's model, if it has one.
 fn contract_of(bundle: &Bundle, role: &RoleSpec, version: PromptVersion) -> Result<Option<Contract>, String> {
     if matches!(role.run, Run::Native(_)) {
         return Ok(None);
@@ -588,7 +584,7 @@ fn contract_of(bundle: &Bundle, role: &RoleSpec, version: PromptVersion) -> Resu
         (Some(schema), _) => Arc::clone(schema),
         (None, OPINION) => Arc::new(v1::schema(version, schema_of::<OpinionAnswer>())),
         (None, SELECTION) => Arc::new(schema_of::<SelectionAnswer>()),
-        // Models answer with objects alone.
+        // Models can respond only with objects.
         (None, JSON) if role.run == Run::Model => Arc::new(json!({ "type": "object" })),
         (None, JSON) => Arc::new(json!({})),
         (None, TEXT) => return Ok(None),
@@ -597,7 +593,7 @@ fn contract_of(bundle: &Bundle, role: &RoleSpec, version: PromptVersion) -> Resu
     Ok(Some(Contract::lazy(name, schema)))
 }
 
-/// What a plan must fit that a model writes.
+/// Returns the contract for a plan that a model writes.
 fn contract_of_plans(bundle: &Bundle) -> Contract {
     let mut schema = schema_of::<Plan>();
     refuse_questions(&mut schema);

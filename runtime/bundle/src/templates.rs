@@ -1,7 +1,7 @@
-//! Templates of prompts, and the engine that fills them.
+//! Prompt templates and their rendering engine.
 //!
-//! A role brings its own; what every role may include is compiled in. A name that a template uses and nothing gives is an
-//! error when the bundle is read, and not when a model is about to be asked.
+//! A role defines its own templates, and the fragments that every role may include are compiled in. An undefined
+//! variable is an error when the bundle is read, rather than just before a model call.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,7 +16,8 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBe
 pub(crate) struct BuiltIn {
     /// The names and texts of the fragments that every template may include.
     pub(crate) parts: [(&'static str, &'static str); 6],
-    /// The message for a row of a table. It is not among the parts, which are in the digest of every role.
+    /// The message for a row of a table. It is separate from the fragments, because they are part of every role's
+    /// digest.
     row: &'static str,
     /// The system prompt and the first message of a planner.
     pub(crate) planner: [&'static str; 2],
@@ -50,10 +51,10 @@ impl BuiltIn {
 /// The name of the template for a row.
 pub(crate) const ROW: &str = "#row";
 
-/// What the standing instructions of every role may name.
+/// The variables available in every system prompt.
 const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
 
-/// What the first turn of every role may name, beside what its composer gives.
+/// The variables available in every first user message, in addition to the composer's.
 const USER_WORDS: &[&str] = &[
     "about",
     "body",
@@ -68,24 +69,24 @@ const USER_WORDS: &[&str] = &[
     "signals_fence",
 ];
 
-/// What the kind of task of every role may name.
+/// The variables available in every scope template.
 const SCOPE_WORDS: &[&str] = &["document_kind", "documents", "model_family", "role", "tools"];
 
-/// One of a role's templates.
+/// Identifies one of a role's templates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Slot {
-    /// The standing instructions.
+    /// The system prompt.
     System,
-    /// The first turn.
+    /// The first user message.
     User,
-    /// The kind of task.
+    /// The scope, which names the kind of task.
     Scope,
 }
 
 impl Slot {
     pub(crate) const ALL: [Self; 3] = [Self::System, Self::User, Self::Scope];
 
-    /// The name of the template of a role.
+    /// Returns the name under which this template of `role` is registered.
     pub(crate) fn of(self, role: &str) -> String {
         let slot = match self {
             Self::System => "system",
@@ -95,7 +96,7 @@ impl Slot {
         format!("{role}.{slot}")
     }
 
-    /// What the role brings for it.
+    /// Returns the role's source for this template, if it has one.
     pub(crate) fn text(self, role: &RoleSpec) -> Option<&str> {
         match self {
             Self::System => (!role.verbatim).then_some(role.system.as_str()),
@@ -104,7 +105,6 @@ impl Slot {
         }
     }
 
-    /// What the kind of task of every role may name.
     pub(crate) fn scope_words() -> impl Iterator<Item = &'static str> {
         SCOPE_WORDS.iter().copied()
     }
@@ -118,12 +118,12 @@ impl Slot {
     }
 }
 
-/// Most instructions that one template may take, and most bytes that it may write: a loop in one must not hold up the reader
-/// the bundle. What a template only keeps in variables has no bound.
+/// Maximum number of instructions that a template may execute, and of bytes that it may output, so that a loop cannot
+/// stall the bundle's reader. Memory that a template only holds in variables is not limited.
 const FUEL: u64 = 10_000_000;
 const FILLED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A filled template under way.
+/// An output buffer that fails beyond [`FILLED_BYTES_MAX`].
 struct Filled(Vec<u8>);
 
 impl io::Write for Filled {
@@ -139,22 +139,22 @@ impl io::Write for Filled {
     }
 }
 
-/// Fills a template, within bounds.
+/// Renders a template within the limits on instructions and output.
 pub(crate) fn fill(template: &Template<'_, '_>, words: impl Into<Value>) -> Result<String, Error> {
     let mut filled = Filled(Vec::new());
     template.render_captured_to(words, &mut filled)?;
     Ok(String::from_utf8_lossy(&filled.0).into_owned())
 }
 
-/// What is wrong with a template.
+/// An error in a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TemplateFlaw {
-    /// The line within the template, from 1.
+    /// The 1-based line within the template.
     pub(crate) line: usize,
     pub(crate) message: String,
 }
 
-/// The engine with what every template may include.
+/// Returns an engine with the current version's fragments.
 pub(crate) fn environment() -> Environment<'static> {
     static PARSED: LazyLock<Environment<'static>> = LazyLock::new(|| parse_parts(PromptVersion::CURRENT));
     PARSED.clone()
@@ -176,7 +176,7 @@ pub(crate) fn parse_parts(version: PromptVersion) -> Environment<'static> {
     environment
 }
 
-/// Says what is wrong with one of a role's templates, which may also name these words.
+/// Returns the errors in one of a role's templates. `more` lists additional variables that it may use.
 pub(crate) fn flaws(slot: Slot, text: &str, more: &BTreeSet<&str>) -> Vec<TemplateFlaw> {
     let mut environment = environment();
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
@@ -218,7 +218,7 @@ pub(crate) fn misplaced_fragment(text: &str) -> Option<TemplateFlaw> {
     })
 }
 
-/// Whether a first turn names what was learned, by itself or by a part that it includes.
+/// Whether a first-message template uses `signals`, directly or through an included fragment.
 pub(crate) fn shows_signals(text: &str) -> bool {
     const SIGNALS: &str = "signals";
     let names = |text: &str| {
@@ -236,7 +236,7 @@ pub(crate) fn shows_signals(text: &str) -> bool {
     names(text) || parts.any(|(_, part)| names(part))
 }
 
-/// What shows only when a template is filled: a filter, test, function or part that is not there, and a loop without end.
+/// Finds errors that appear only on rendering: an unknown filter, test, function or fragment, or an endless loop.
 fn unknown_part(template: &Template<'_, '_>) -> Option<TemplateFlaw> {
     let error = fill(template, context! {}).err()?;
     let message = match error.kind() {
@@ -265,14 +265,14 @@ fn unknown_word(name: &str, known: &BTreeSet<&str>) -> String {
     }
 }
 
-/// The first line with this word in it.
+/// Returns the first line that contains `word`.
 fn line_of(text: &str, word: &str) -> usize {
     let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
     let has_word = |line: &str| line.split(|letter| !is_part(letter)).any(|part| part == word);
     text.lines().position(has_word).map_or(1, |line| line + 1)
 }
 
-/// A tag on a line of its own leaves no line behind.
+/// Returns a syntax in which a block tag on its own line produces no blank line.
 fn whitespace() -> SyntaxConfig {
     let mut builder = SyntaxConfig::builder();
     builder.trim_blocks(true).lstrip_blocks(true);

@@ -1,9 +1,9 @@
-//! Parses the files that people write (job file, configuration, bundle) and says in one line what is wrong with them.
+//! Parses hand-written files (job file, configuration, bundle) and reports errors in one line.
 //!
-//! A wrong file ends in one of three codes: it does not parse, a key is not known (with the nearest known one), or a value
-//! is not allowed; with line and column. Parsing into a tree first and checking that by hand was rejected: it loses the
-//! places, and serde already knows the names. Only YAML goes that way, for its parser words errors in its own way; there the
-//! place is found again by the path of the key.
+//! An error has a line, a column and one of three codes: invalid syntax, an unknown key (with the nearest known one),
+//! or an invalid value. Files are deserialized directly, because an intermediate tree loses the positions and serde
+//! already knows the key names. Only YAML goes through a tree, because its parser words errors differently; the
+//! position is then recovered from the key's path.
 
 use std::path::Path;
 
@@ -14,19 +14,16 @@ use serde::de::DeserializeOwned;
 
 mod cause;
 
-/// How a file is written.
+/// The syntax of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// TOML.
     Toml,
-    /// JSON.
     Json,
-    /// YAML.
     Yaml,
 }
 
 impl Format {
-    /// The format of a file of this name with this text.
+    /// Detects JSON or TOML from the file's extension, or else from its first character.
     pub fn of(path: &Path, text: &str) -> Self {
         let has = |extension: &str| {
             path.extension()
@@ -40,21 +37,19 @@ impl Format {
     }
 }
 
-/// What is wrong with a text.
+/// A parse error with its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Misread {
-    /// The kind of mistake.
     pub code: &'static Code,
-    /// The line, from 1.
+    /// 1-based.
     pub line: usize,
-    /// The column, from 1.
+    /// 1-based.
     pub column: usize,
-    /// What is wrong, in one line.
     pub message: String,
 }
 
 impl Misread {
-    /// The same as a problem with a file of this name.
+    /// Converts the error into a user error prefixed with `name:line:column`.
     pub fn of(&self, name: &str) -> UserError {
         let Self {
             line,
@@ -75,8 +70,8 @@ impl Misread {
     }
 }
 
-/// Reads a value from a text that a person wrote. This compiles three decoders for its type, so where the format is known, call
-/// the function for that format.
+/// Parses hand-written text. This instantiates three decoders for `T`, so if the format is known, call the function for
+/// that format.
 pub fn parse<T: DeserializeOwned>(format: Format, text: &str) -> Result<T, Misread> {
     match format {
         Format::Toml => parse_toml(text),
@@ -85,12 +80,12 @@ pub fn parse<T: DeserializeOwned>(format: Format, text: &str) -> Result<T, Misre
     }
 }
 
-/// Reads a value from TOML.
+/// Parses TOML.
 pub fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     decode_toml(text).map_err(|error| explained(error, Format::Toml, text))
 }
 
-/// Reads a value from JSON.
+/// Parses JSON.
 pub fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     decode_json(text).map_err(|error| explained(error, Format::Json, text))
 }
@@ -141,7 +136,7 @@ fn json_misread(key: &str, error: &serde_json::Error) -> Misread {
     Misread::at(place, told)
 }
 
-/// Reads a value from YAML.
+/// Parses YAML.
 pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     let value: serde_json::Value = serde_saphyr::from_str(text).map_err(|error| {
         let at = error.location();
@@ -151,7 +146,7 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
         });
         let message = error.without_snippet().to_string();
         let message = message.lines().next().unwrap_or_default();
-        // The place is told once, as that of the file.
+        // Drop the parser's position, because the error reports its own.
         let message = message.split(" at line ").next().unwrap_or_default();
         // Advice about the parser's options is not for users.
         let advice = message
@@ -167,7 +162,7 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     })
 }
 
-/// Turns serde's words about a value into a code and a sentence.
+/// Converts serde's message about a key or value into an error code and a user-facing message.
 fn refused(key: &str, message: &str) -> (&'static Code, String) {
     if let Some(rest) = message.strip_prefix("unknown field ") {
         let (unknown, known) = names_in(rest);
@@ -199,7 +194,7 @@ fn refused(key: &str, message: &str) -> (&'static Code, String) {
     (&codes::SPEC_VALUE, format!("{at}{}", in_words(message)))
 }
 
-/// What serde says of a value, without the names of its types.
+/// Rewrites a serde error message without Rust type names.
 pub(crate) fn in_words(message: &str) -> String {
     if let Some(name) = message.strip_prefix("missing field ") {
         return format!("{name} is missing");
@@ -231,14 +226,14 @@ pub(crate) fn in_words(message: &str) -> String {
     format!("expected {expected}, found {found}")
 }
 
-/// The names between backticks: the first one, and the rest.
+/// Returns the names between backticks: the first one, and the rest.
 fn names_in(text: &str) -> (String, Vec<&str>) {
     let mut names = text.split('`').skip(1).step_by(2);
     let first = names.next().unwrap_or_default().to_owned();
     (first, names.collect())
 }
 
-/// What to write instead, as the end of a sentence: the nearest name, or all of them.
+/// Returns a suffix for an error message that suggests the nearest known name, or lists them all.
 pub fn hint(unknown: &str, known: &[&str]) -> String {
     if matches!(unknown, "api_key" | "key" | "token") && known.contains(&"key_env") {
         return "; keys are not stored in files: name an environment variable in `key_env`".to_owned();
@@ -250,7 +245,7 @@ pub fn hint(unknown: &str, known: &[&str]) -> String {
     }
 }
 
-/// The known name that a misspelt one most likely means.
+/// Returns the known name that is most similar to a misspelled one, if any is close.
 pub fn nearest<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     const LIKENESS_MIN: f64 = 0.8;
     known
@@ -261,7 +256,7 @@ pub fn nearest<'a>(unknown: &str, known: impl IntoIterator<Item = &'a str>) -> O
         .map(|(_, name)| name)
 }
 
-/// A line and a column, both from 1.
+/// A 1-based line and column.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place {
     pub(crate) line: usize,
@@ -278,7 +273,8 @@ impl Place {
         }
     }
 
-    /// Where a key stands in YAML, as far as its names can be followed from above.
+    /// Locates a key in YAML by searching for each segment of its path in order. Segments that are not found are
+    /// skipped.
     fn of_key(text: &str, path: &str) -> Self {
         let mut offset = 0;
         for name in path.split(['.', '[', ']']).filter(|name| !name.is_empty()) {

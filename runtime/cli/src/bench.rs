@@ -1,8 +1,8 @@
-//! Benches: what the runtime itself costs, beside the physical limit measured in the same run.
+//! Benchmarks of the runtime's own overhead, compared with the physical limit measured in the same run.
 //!
-//! Each bench runs the real node on the real store in a directory of its own, several times, and reports medians. The
-//! floor is what the disk allows: the same bytes, written and synced to a plain file in the same batches. Machines
-//! are shared and noisy, so the ratio to the floor is the figure to compare; single rates are not.
+//! Each benchmark runs the real node on the real store in its own directory, several times, and reports medians. The
+//! floor is the disk's limit: the same bytes, written and synced to a plain file in the same batches. Machines are
+//! shared and noisy, so compare the ratio to the floor, not absolute rates.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -63,32 +63,29 @@ pub use programs::programs;
 pub use serve::{ServeOptions, serve};
 pub use watched::watched;
 
-/// How often a bench repeats, and how much it does each time.
+/// The size and number of repetitions of a benchmark.
 #[derive(Debug, Clone)]
 pub struct BenchOptions {
-    /// Tasks, jobs or agents.
+    /// The number of tasks, jobs or agents.
     pub n: usize,
-    /// Repetitions; the first one is not counted.
+    /// The number of counted repetitions, which follow one warm-up.
     pub repetitions: usize,
-    /// How many run at once.
+    /// The number that run concurrently.
     pub parallel: usize,
-    /// Where the data directories are made; removed afterwards.
+    /// The parent of the data directories, which are removed afterwards.
     pub dir: PathBuf,
 }
 
-/// The least, the middle and the most of some measurements.
+/// The minimum, median and maximum of some measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
-    /// The least.
     pub min: f64,
-    /// The middle.
     pub median: f64,
-    /// The most.
     pub max: f64,
 }
 
 impl Spread {
-    /// The spread of some values; zeros where there are none.
+    /// Computes the spread of `values`, which is all zeros if there are none.
     pub fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
         let at = |share: f64| quantile(&values, share);
@@ -100,27 +97,26 @@ impl Spread {
     }
 }
 
-/// The middle of some measurements, and how well it is known.
+/// The median of some measurements, with a confidence interval.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Middle {
-    /// The lower end of the interval in which the true one lies, with at least 95 % certainty.
+    /// The lower end of the interval, which contains the true median with at least 95 % confidence.
     pub low: f64,
-    /// The middle.
     pub median: f64,
-    /// The upper end.
+    /// The upper end of the interval.
     pub high: f64,
 }
 
 impl Middle {
-    /// How probable it may be that the true one lies beyond one end of the interval.
+    /// The maximum probability that the true median is beyond one end of the interval.
     const BEYOND: f64 = 0.025;
 
-    /// That of some values. Their ranks alone count, so one that lies far off moves little. Of fewer than six values the interval
-    /// takes in all, and says less.
+    /// Estimates the median of `values`. Only their ranks count, so an outlier has little effect. With fewer than six
+    /// values, the interval spans all of them and has lower confidence.
     pub fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
         let count = values.len();
-        // Each value lies below the true middle or above it, as a coin falls.
+        // Each value is equally likely to be below or above the true median, so the counts are binomial.
         let mut chance = (0..count).fold(1.0_f64, |chance, _| chance / 2.0);
         let mut left_out = 0;
         let mut beyond = chance;
@@ -141,7 +137,7 @@ impl Middle {
     }
 }
 
-/// The value below which this share of the sorted values lies.
+/// Returns the quantile `share` of sorted values.
 fn quantile(sorted: &[f64], share: f64) -> f64 {
     #[expect(
         clippy::cast_possible_truncation,
@@ -152,7 +148,7 @@ fn quantile(sorted: &[f64], share: f64) -> f64 {
     sorted.get(index).copied().unwrap_or_default()
 }
 
-/// A real node on a store of its own.
+/// A real node with its own temporary store.
 struct Rig {
     clock: Arc<dyn Clock>,
     store: Arc<SqliteStore>,
@@ -165,12 +161,12 @@ impl Rig {
         Self::with_documents(parent, name, 0).await
     }
 
-    /// A node whose jobs read this many documents, which are made up.
+    /// Starts a node whose jobs read this many synthetic documents.
     async fn with_documents(parent: &Path, name: &str, documents: usize) -> Result<Self, UserError> {
         Self::with_models(parent, name, documents, ModelsConfig::default()).await
     }
 
-    /// The same with these models.
+    /// Like [`Self::with_documents`], but with these models.
     async fn with_models(
         parent: &Path,
         name: &str,
@@ -224,7 +220,7 @@ impl Rig {
         &*self.store
     }
 
-    /// Every frame of a job.
+    /// Reads all frames of a job.
     async fn journal(&self, job_id: JobId) -> Result<Vec<Frame>, UserError> {
         const PAGE_FRAMES: usize = 512;
         let mut frames: Vec<Frame> = Vec::new();
@@ -238,7 +234,8 @@ impl Rig {
         }
     }
 
-    /// Every frame of a job, encoded. Read page by page: the decoded journal of a large job is larger than the job.
+    /// Returns all frames of a job, encoded. Reads page by page, because a large job's decoded journal takes more
+    /// memory than the job itself.
     async fn encoded(&self, job_id: JobId) -> Result<Vec<Vec<u8>>, UserError> {
         const PAGE_FRAMES: usize = 64;
         let mut encoded = Vec::new();
@@ -263,7 +260,7 @@ impl Rig {
     }
 }
 
-/// A job whose map of `n` no-op tasks is the runtime's own work and nothing else.
+/// Returns a job that maps `n` no-op tasks, and so measures only the runtime's own work.
 fn noop_job(n: usize, parallel: usize) -> Result<JobSpec, UserError> {
     let items: Vec<String> = (0..n).map(|index| format!("item {index}")).collect();
     let spec = serde_json::json!({
@@ -283,7 +280,7 @@ fn parse<T: DeserializeOwned>(value: Value) -> Result<T, UserError> {
     serde_json::from_value(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-/// Refuses to measure a job that did not end well.
+/// Fails unless a job succeeded, so that failures are not measured.
 fn demand_success(end: JobEnd) -> Result<(), UserError> {
     match end.problem {
         Some(problem) => Err(problem),
@@ -295,13 +292,13 @@ fn demand_success(end: JobEnd) -> Result<(), UserError> {
     }
 }
 
-/// Carries a job out on a node of this process, and hears of nothing but its end.
+/// Runs a job on a node of this process, and waits only for its end.
 async fn carry_out(node: Arc<Node>, spec: JobSpec) -> Result<(), UserError> {
     let mut run = node.submit(spec).await?;
     demand_success(run.watch.end().await)
 }
 
-/// Writes files below a scratch folder, with the folders above them.
+/// Writes files under a scratch folder, creating their parent directories.
 fn lay_out(folder: &Path, files: &[(&str, &str)]) -> Result<(), UserError> {
     let write = |(path, text): &(&str, &str)| {
         let path = folder.join(path);
@@ -312,14 +309,14 @@ fn lay_out(folder: &Path, files: &[(&str, &str)]) -> Result<(), UserError> {
     written.map_err(|error: std::io::Error| UserError::new(&codes::DATA_NOT_WRITABLE, error))
 }
 
-/// Writes what a scripted model says, for the jobs of one bench; answers with the model's name.
+/// Writes the rules of a scripted model for one benchmark, and returns the model's name.
 fn scripted(dir: &Path, name: &str, rules: &str) -> Result<String, UserError> {
     let path = dir.join(name).with_extension("toml");
     std::fs::write(&path, rules).map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
     Ok(format!("scripted/{}", path.display()))
 }
 
-/// A job with one agent that never gets its answer, and others that wait for its place.
+/// Returns a job with one agent whose model never responds, and other tasks that wait for its slot.
 fn parked_job(dir: &Path) -> Result<JobSpec, UserError> {
     let model = scripted(dir, "hangs", "[[rules]]\nfault = \"hang\"\n")?;
     let spec = serde_json::json!({
@@ -333,12 +330,12 @@ fn parked_job(dir: &Path) -> Result<JobSpec, UserError> {
     parse(spec)
 }
 
-/// Counts what the store does, for the size of its batches.
+/// Installs a metrics recorder, from which the store's batch sizes are read.
 fn recorder() -> Option<PrometheusHandle> {
     PrometheusBuilder::new().install_recorder().ok()
 }
 
-/// The value of a metric without labels in a scrape.
+/// Returns the value of an unlabelled metric in a scrape.
 fn scraped(text: &str, name: &str) -> Option<f64> {
     let line = text
         .lines()

@@ -1,4 +1,4 @@
-//! Runs the future of a command on a Tokio runtime.
+//! Runs a command's future on a Tokio runtime.
 
 use std::pin::{Pin, pin};
 
@@ -11,12 +11,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::console::Failure;
 use crate::open_files;
 
-/// Runs a command that only reads, on this thread.
+/// Runs a read-only command on the current thread.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     run(&mut Builder::new_current_thread(), future)
 }
 
-/// Runs a command that works, on all cores.
+/// Runs a command on a multi-threaded runtime.
 pub(crate) fn block_on_all_cores<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     run(Builder::new_multi_thread().thread_name("anthill-worker"), future)
 }
@@ -28,21 +28,22 @@ fn run<T>(builder: &mut Builder, future: impl Future<Output = Result<T, Failure>
     output.expect("the future has completed")
 }
 
-/// It is not generic, so that Tokio's schedulers are compiled once and not for each command.
+/// Runs `future` on a new runtime. Not generic, so that Tokio's schedulers are compiled once instead of per command.
 fn drive(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
     open_files::prepare()?;
     let runtime = builder.enable_all().build().map_err(|error| {
         UserError::new(&codes::DEFECT, format!("cannot start the async runtime: {error}"))
     })?;
     runtime.block_on(async {
-        // A write beyond `ulimit -f` must fail with an error code. Without a listener, its signal would end the process.
+        // A write beyond `ulimit -f` must fail with an error code. Without a listener, SIGXFSZ would kill the process.
         let _listener = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()));
         future.await;
     });
     Ok(())
 }
 
-/// Returns the lines of standard input. A thread reads them, because the runtime would wait at its end for a read of its own.
+/// Returns the lines of standard input. A dedicated thread reads them, because a pending Tokio read would block the
+/// runtime's shutdown.
 pub(crate) fn input_lines() -> tokio::sync::mpsc::Receiver<String> {
     let (sender, lines) = tokio::sync::mpsc::channel(1);
     let _ = std::thread::Builder::new().spawn(move || {

@@ -1,8 +1,8 @@
-//! How this program was called, so that every command that it prints can be typed as it stands.
+//! Records this process's invocation, so that the commands it prints can be pasted into a shell unchanged.
 //!
-//! A printed command names the program as it was typed, the data directory, the configuration and the daemon: without
-//! them it would look for a job somewhere else. Everything that tells a person what to do next asks here, the words of
-//! errors too. Pages of documentation, such as those of `explain`, call the program by its own name.
+//! A printed command repeats the program name as typed, the data directory, the configuration and the daemon. Without
+//! them it would look for a job elsewhere. All suggested commands are formatted here, even in error messages.
+//! Documentation pages, such as the output of `explain`, use the default program name.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
@@ -12,25 +12,21 @@ use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 
-/// The name of the program where it was not called by another one.
+/// The default program name.
 const PROGRAM: &str = "anthill";
 
-/// The option that names the data directory.
 pub const DATA_DIR: &str = "--data-dir";
 
-/// The option that names the configuration.
 pub const CONFIG: &str = "--config";
 
-/// The option that names the policy file.
 pub const POLICY: &str = "--policy";
 
-/// The option that names a daemon.
 pub const SERVER: &str = "--server";
 
-/// Commands that look at no data directory and take no options of one.
+/// Commands that use no data directory, and so need none of these options.
 const WITHOUT_OPTIONS: [&str; 4] = ["demo", "help", "explain", "schema"];
 
-/// Further commands that ask no daemon: they look at files of this machine, or work on a node of their own.
+/// Other commands that use no daemon: they work on local files or start their own node.
 const WITHOUT_SERVER: [&str; 13] = [
     "backup",
     "bench",
@@ -47,18 +43,18 @@ const WITHOUT_SERVER: [&str; 13] = [
     "serve",
 ];
 
-/// Codes of what is mended on another machine: commands that are typed there have no option of this call.
+/// Errors that are fixed on another machine, where this invocation's options do not apply.
 static ELSEWHERE: [&Code; 3] = [&codes::CALLER_UNKNOWN, &codes::FLEET_AWAY, &codes::JOIN_REFUSED];
 
-/// What stands for a job's id in a remedy.
+/// The placeholder for a job's id in a remedy.
 const JOB: &str = "JOB";
 
-/// The call of this process, as far as another one has to repeat it.
+/// The parts of this process's invocation that a suggested command must repeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
     program: String,
     options: String,
-    /// The option that names a daemon, where one was named.
+    /// The `--server` option with its value, or empty.
     server: String,
 }
 
@@ -73,7 +69,7 @@ impl Default for Call {
 }
 
 impl Call {
-    /// The call of a program by this name.
+    /// Creates an invocation of `program` without options.
     pub fn of(program: &OsStr) -> Self {
         let program = Some(program).filter(|name| !name.is_empty());
         Self {
@@ -83,7 +79,7 @@ impl Call {
         }
     }
 
-    /// The call of a command line that could not be read, with its options as far as they can be made out.
+    /// Recovers what it can of the invocation from a command line that failed to parse.
     pub fn typed(words: &[OsString]) -> Self {
         let call = Self::of(words.first().map_or(OsStr::new(PROGRAM), OsString::as_os_str));
         [DATA_DIR, CONFIG, POLICY, SERVER]
@@ -101,11 +97,11 @@ impl Call {
             })
     }
 
-    /// The same call with an option and its value, where it was given.
+    /// Adds `option` if it has a value.
     #[must_use]
     pub fn with(mut self, option: &str, value: Option<&Path>) -> Self {
         if let Some(value) = value {
-            // A value that begins like an option would be taken for one.
+            // Without `=`, a value that starts with `-` would be parsed as an option.
             let is_option = value.as_os_str().as_encoded_bytes().starts_with(b"-");
             let value = quoted(value.as_os_str());
             let separator = if is_option { "=" } else { " " };
@@ -119,7 +115,7 @@ impl Call {
         self
     }
 
-    /// The command of these words, such as `job show ID`, for a shell in the current folder.
+    /// Returns the full shell command for `words`, such as `job show ID`. It is valid in the current directory.
     pub fn command(&self, words: &str) -> String {
         let first = words.split(' ').next().unwrap_or_default();
         let options = Some(&*self.options).filter(|_| !WITHOUT_OPTIONS.contains(&first));
@@ -129,8 +125,8 @@ impl Call {
         format!("{} {words}{options}{server}", self.program)
     }
 
-    /// What has happened, and what a person can do about it: commands in both as they are typed here, with the job that
-    /// the message names.
+    /// Returns an error's message and remedy, with their commands adapted to this invocation and to the job id in the
+    /// message.
     pub fn told(&self, problem: &UserError) -> [String; 2] {
         if ELSEWHERE.contains(&problem.code) {
             return [problem.message.clone(), problem.code.remedy.to_owned()];
@@ -142,14 +138,14 @@ impl Call {
         [problem.message.as_str(), problem.code.remedy].map(|text| self.text_about(text, job))
     }
 
-    /// A text whose commands, each between backticks as `anthill WORDS`, are as they are typed here.
+    /// Adapts each command in `text`, written as `anthill WORDS` between backticks, to this invocation.
     pub fn text(&self, text: &str) -> String {
         self.text_about(text, None)
     }
 
     fn text_about(&self, text: &str, job: Option<&str>) -> String {
         let parts = text.split('`').enumerate().map(|(position, part)| {
-            // Every other part stands between backticks.
+            // Odd-numbered parts are between backticks.
             match part.strip_prefix("anthill ").filter(|_| position % 2 == 1) {
                 Some(words) => self.command(&words.replace(JOB, job.unwrap_or(JOB))),
                 None => part.to_owned(),
@@ -159,7 +155,7 @@ impl Call {
     }
 }
 
-/// Whether a command asks a daemon where there is one. Arguments may follow its words.
+/// Whether a command uses a daemon if one is available. `words` may include the command's arguments.
 pub fn takes_server(words: &str) -> bool {
     let begins = |command: &&str| {
         let rest = words.strip_prefix(*command);
@@ -168,9 +164,9 @@ pub fn takes_server(words: &str) -> bool {
     !WITHOUT_OPTIONS.iter().chain(&WITHOUT_SERVER).any(begins)
 }
 
-/// A path as an argument of a command that is typed in a shell.
+/// Formats a path as a shell argument.
 pub fn path(path: &Path) -> String {
-    // One that begins like an option would be taken for one.
+    // A path that starts with `-` would be parsed as an option.
     let is_option = path.as_os_str().as_encoded_bytes().starts_with(b"-");
     let typed = if is_option {
         Cow::Owned(Path::new(".").join(path))
@@ -180,7 +176,7 @@ pub fn path(path: &Path) -> String {
     quoted(typed.as_os_str())
 }
 
-/// A word as a shell takes it for one.
+/// Quotes an argument for the shell, if necessary.
 fn quoted(word: &OsStr) -> String {
     let text = word.to_string_lossy();
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+=:,@%".contains(letter);

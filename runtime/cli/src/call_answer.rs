@@ -14,9 +14,8 @@ use crate::words;
 /// A person's answer to a call.
 #[derive(Debug, Clone)]
 pub(crate) enum CallAnswer {
-    /// An answer to a request for approval.
     Approval(ApprovalId, Verdict),
-    /// The resolution of an effect in doubt.
+    /// The resolution of a write that is in doubt.
     Resolution(ToolCallId, Resolution),
 }
 
@@ -74,7 +73,8 @@ impl CallAnswer {
     }
 }
 
-/// Submits several answers at a time, so that their job does not pause after each. One that is rejected does not stop the others.
+/// Submits answers concurrently, so that their job does not pause after each. A rejected answer does not stop the
+/// others.
 pub(crate) async fn submit_all(answers: &[CallAnswer], control: &dyn JobControl) -> Result<(), UserError> {
     const AT_ONCE: usize = 16;
     let results = stream::iter(answers)

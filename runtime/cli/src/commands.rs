@@ -1,6 +1,6 @@
-//! The command line: what was typed, as types, and nothing of what it means.
+//! Command-line definitions and dispatch.
 //!
-//! Each command has a file in `cli/` that carries it out. Texts that begin with `///` are the help that people read.
+//! Each command is implemented in a file under `commands/`. Doc comments on these types are the `--help` text.
 
 mod approval;
 mod artifact;
@@ -97,7 +97,7 @@ pub use verdict::{Verdict, VerdictArguments};
     disable_help_subcommand = false
 )]
 pub struct Arguments {
-    /// What holds for every command.
+    /// Global options.
     #[command(flatten)]
     pub common: Common,
     /// The command.
@@ -105,7 +105,7 @@ pub struct Arguments {
     pub command: Command,
 }
 
-/// What holds for every command.
+/// Options that apply to every command.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Common {
@@ -165,18 +165,18 @@ pub struct Common {
     /// Do not show progress
     #[arg(long, short, global = true)]
     pub quiet: bool,
-    /// The program as it was called; no option.
+    /// The program name as typed. Not a command-line option.
     #[arg(skip)]
     pub program: OsString,
-    /// Whether `--server` was typed, and does not stand in the environment alone; no option.
+    /// Whether `--server` was typed, and not only set in the environment. Not a command-line option.
     #[arg(skip)]
     pub asks_server: bool,
-    /// The policy file, if `--policy` was typed and not taken from the environment; no option.
+    /// The policy file, if `--policy` was typed and not taken from the environment. Not a command-line option.
     #[arg(skip)]
     pub typed_policy: Option<PathBuf>,
 }
 
-/// The commands.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a job to completion
@@ -349,7 +349,7 @@ pub enum Command {
     },
 }
 
-/// `anthill bench`.
+/// The subcommands of `anthill bench`.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
     /// Measure one job that fans out to many no-op tasks
@@ -407,7 +407,7 @@ pub enum BenchCommand {
         mut_arg("same_scope", |same| same.help("Put all signals and recalls in one scope, instead of 200"))
     )]
     Recall {
-        /// The options of the benchmarks on a daemon.
+        /// The options shared by daemon benchmarks.
         #[command(flatten)]
         daemon: DaemonBenchArguments,
         /// Recalls per second while their latency is measured
@@ -427,7 +427,7 @@ pub enum BenchCommand {
     Effects(EffectsBenchArguments),
     /// Measure the CPU overhead of metrics and traces
     Watched {
-        /// What one job does.
+        /// The size of one job, and the common benchmark options.
         #[command(flatten)]
         common: BenchArguments,
         /// Number of concurrent agents, one per job
@@ -464,7 +464,7 @@ pub enum BenchCommand {
     },
 }
 
-/// How much a bench does.
+/// The size and number of repetitions of a benchmark.
 #[derive(Debug, Args)]
 pub struct BenchArguments {
     /// Number of tasks or jobs per repetition
@@ -481,7 +481,7 @@ pub struct BenchArguments {
     pub dir: Option<PathBuf>,
 }
 
-/// `anthill bench effects`.
+/// The arguments of `anthill bench effects`.
 #[derive(Debug, Args)]
 pub struct EffectsBenchArguments {
     /// Number of sequential calls per job
@@ -498,7 +498,7 @@ pub struct EffectsBenchArguments {
     pub dir: Option<PathBuf>,
 }
 
-/// `anthill bench daemon`.
+/// The arguments of `anthill bench daemon`.
 #[derive(Debug, Args)]
 pub struct DaemonBenchArguments {
     /// Number of signals to contribute before the jobs run
@@ -521,7 +521,7 @@ pub struct DaemonBenchArguments {
     pub dir: Option<PathBuf>,
 }
 
-/// `anthill bench knowledge`.
+/// The arguments of `anthill bench knowledge`.
 #[derive(Debug, Args)]
 pub struct KnowledgeBenchArguments {
     /// Run only this experiment; can be repeated; `anthill-lab --help` lists the names [default: all]
@@ -535,7 +535,7 @@ pub struct KnowledgeBenchArguments {
     pub world: Option<PathBuf>,
 }
 
-/// `anthill serve`.
+/// The arguments of `anthill serve`.
 #[derive(Debug, Args)]
 pub struct ServeArguments {
     /// Database of the cluster to join, as `postgres://USER:PASSWORD@HOST/DATABASE`; `ANTHILL_STORE` or
@@ -547,10 +547,10 @@ pub struct ServeArguments {
     pub node_address: Option<String>,
 }
 
-/// `anthill bench serve`.
+/// The arguments of `anthill bench serve`.
 #[derive(Debug, Args)]
 pub struct ServeBenchArguments {
-    /// What one job does.
+    /// The size of one job, and the common benchmark options.
     #[command(flatten)]
     pub common: BenchArguments,
     /// Number of concurrent agents, one per job
@@ -564,10 +564,10 @@ pub struct ServeBenchArguments {
     pub open_jobs: u32,
 }
 
-/// `anthill run`.
+/// The arguments of `anthill run`.
 #[derive(Debug, Args)]
 pub struct RunArguments {
-    /// What is to be done.
+    /// The job to run.
     #[command(flatten)]
     pub job: JobArguments,
     /// End user on whose behalf the job runs, by which it can be listed and erased
@@ -585,15 +585,15 @@ pub struct RunArguments {
     /// Like --workspace, and ask for approval to apply the patch to the input directory
     #[arg(long)]
     pub apply: bool,
-    /// What the end is given and shown.
+    /// Budget, output and exit options.
     #[command(flatten)]
     pub ending: RunOptions,
 }
 
-/// `anthill plan`.
+/// The arguments of `anthill plan`.
 #[derive(Debug, Args)]
 pub struct PlanArguments {
-    /// What would be done.
+    /// The job to plan.
     #[command(flatten)]
     pub job: JobArguments,
     /// Override a budget limit, such as `usd=0.50`; can be repeated
@@ -601,7 +601,7 @@ pub struct PlanArguments {
     pub budget: Vec<BudgetFlag>,
 }
 
-/// What `run` and `plan` share.
+/// The job definition shared by `run` and `plan`.
 #[derive(Debug, Args)]
 pub struct JobArguments {
     /// Job file (TOML or JSON), or an agent file (Markdown) or a directory of roles with `--goal` or `--rows`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
@@ -616,12 +616,12 @@ pub struct JobArguments {
     /// Override the job's model
     #[arg(long, value_name = "PROVIDER/NAME")]
     pub model: Option<ModelName>,
-    /// Its table.
+    /// The options for a job over a table.
     #[command(flatten)]
     pub rows: RowFlags,
 }
 
-/// What `run` and `job resume` share.
+/// The options shared by `run` and `job resume`.
 #[derive(Debug, Args)]
 pub struct RunOptions {
     /// Override a budget limit, such as `usd=0.50`, `wall=10m` or `tokens_in=200000`; `usd=none` removes the limit; can
@@ -662,7 +662,7 @@ pub struct ForkArguments {
     pub out: Option<PathBuf>,
 }
 
-/// `anthill job`.
+/// The subcommands of `anthill job`.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
     /// List jobs, newest first
@@ -739,7 +739,7 @@ pub enum JobCommand {
         model: Option<ModelName>,
         /// Job ID, ID prefix, or name (selects the newest job with that name)
         job: String,
-        /// What the end is given and shown.
+        /// Budget, output and exit options.
         #[command(flatten)]
         ending: RunOptions,
     },
@@ -755,7 +755,7 @@ pub enum JobCommand {
         /// Reason why the work is wrong; passed to the task's next agent
         #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         because: String,
-        /// What the end is given and shown.
+        /// Budget, output and exit options.
         #[command(flatten)]
         ending: RunOptions,
     },
@@ -825,7 +825,7 @@ pub enum JobCommand {
     },
 }
 
-/// `anthill bundle`.
+/// The subcommands of `anthill bundle`.
 #[derive(Debug, Subcommand)]
 pub enum BundleCommand {
     /// Validate a bundle and report each problem with its file, line and remedy
@@ -860,7 +860,7 @@ pub enum BundleCommand {
         #[arg(value_name = "DIR|NAME")]
         bundle: Option<PathBuf>,
     },
-    /// What new jobs of a daemon run on.
+    /// The commands that select the bundle version for a daemon's new jobs.
     #[command(flatten)]
     Version(VersionCommand),
     /// Move new jobs to a new version in stages, with automatic rollback
@@ -902,7 +902,7 @@ pub enum VersionCommand {
     },
 }
 
-/// `anthill role`.
+/// The subcommands of `anthill role`.
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
     /// Run a role once and print its transcript and result; nothing is stored
@@ -928,7 +928,7 @@ pub enum RoleCommand {
     },
 }
 
-/// `anthill eval`.
+/// The subcommands of `anthill eval`.
 #[derive(Debug, Subcommand)]
 pub enum EvalCommand {
     /// Run a bundle's evals, without faults and once with each fault; nothing is stored
@@ -977,7 +977,7 @@ pub enum EvalCommand {
     },
 }
 
-/// `anthill artifact`.
+/// The subcommands of `anthill artifact`.
 #[derive(Debug, Subcommand)]
 pub enum ArtifactCommand {
     /// List a job's artifacts with their versions and reviews
@@ -1021,7 +1021,7 @@ pub enum ArtifactCommand {
     },
 }
 
-/// `anthill audit`.
+/// The subcommands of `anthill audit`.
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
     /// List who changed what, newest first
@@ -1047,7 +1047,7 @@ pub enum AuditCommand {
     },
 }
 
-/// `anthill doctor`.
+/// The arguments of `anthill doctor`.
 #[derive(Debug, Args)]
 pub struct DoctorArguments {
     /// File or directory to scan, listing which files would be read or skipped; can be repeated
@@ -1061,7 +1061,7 @@ pub struct DoctorArguments {
     pub store: Option<String>,
 }
 
-/// Files that people write.
+/// The file formats that have a JSON Schema.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum SchemaFile {
     /// Job file
@@ -1082,7 +1082,7 @@ pub enum SchemaFile {
     Config,
 }
 
-/// States of a job, as words of the command line.
+/// A job state, as a command-line value.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum StateFilter {
     /// Running, or its process has died
@@ -1109,7 +1109,7 @@ impl From<StateFilter> for JobStatus {
     }
 }
 
-/// Carries a command out and answers with the program's exit code.
+/// Runs a command and returns the process's exit code.
 pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failure> {
     let Arguments { common, command } = arguments;
     match command {
@@ -1160,7 +1160,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
 }
 
 impl Common {
-    /// The configuration with the flags above it, and the log that it asks for.
+    /// Loads the configuration, applies the command-line overrides, and starts logging.
     pub(crate) fn begin(&self, metrics_addr: Option<String>) -> Result<Setting, Failure> {
         self.begin_with(Overrides {
             metrics_addr,
@@ -1168,7 +1168,7 @@ impl Common {
         })
     }
 
-    /// The same, with the overrides of one command.
+    /// Like [`Self::begin`], but with a command's own overrides.
     pub(crate) fn begin_with(&self, own: Overrides) -> Result<Setting, Failure> {
         let overrides = Overrides {
             data_dir: self.data_dir.clone(),
@@ -1191,12 +1191,12 @@ impl Common {
         })
     }
 
-    /// The daemon that was named by the option or its variable.
+    /// Returns the daemon address from `--server` or `ANTHILL_SERVER`, unless it is empty.
     pub(crate) fn named_server(&self) -> Option<&str> {
         self.server.as_deref().filter(|address| !address.is_empty())
     }
 
-    /// How the commands are called that are printed for this data directory.
+    /// Returns the invocation to use in suggested commands.
     pub(crate) fn call(&self) -> Call {
         let variable = config::environment().remove("ANTHILL_CONFIG").map(PathBuf::from);
         Call::of(&self.program)
@@ -1209,13 +1209,13 @@ impl Common {
             .with(call::SERVER, self.named_server().map(Path::new))
     }
 
-    /// How the commands are called that go on with a job of this data directory. Where this command was given no
-    /// configuration, they are given the one that the job was: it may know models that no other knows.
+    /// Returns the invocation for suggested commands that continue a job. If this command has no configuration file, it
+    /// uses the job's original one, which may define models that no other does.
     pub(crate) fn call_for(&self, job_id: JobId, data_dir: &Path) -> Call {
         let call = self.call();
         let known = own_output::config_of(job_id, data_dir).filter(|_| self.config.is_none());
         let Some(config) = known else { return call };
-        // That file may name another data directory.
+        // That file may specify another data directory.
         let data_dir = Some(data_dir).filter(|_| self.data_dir.is_none());
         call.with(call::DATA_DIR, data_dir)
             .with(call::CONFIG, Some(&config))

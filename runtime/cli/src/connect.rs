@@ -1,8 +1,9 @@
-//! Where a command's jobs and knowledge are: with the daemon that is named or that holds the data directory, else here.
+//! Connects a command to jobs and knowledge: through the named daemon, through the daemon that holds the data
+//! directory, or else locally.
 //!
-//! Commands ask this module and do not know which one they got, so each has one way to do its work. A daemon is found
-//! by the socket in its data directory. The way rejected was to note its address in a file: a killed daemon would leave
-//! one that another process may have by now, and a socket that no process listens on says so itself.
+//! Commands get the same interface in each case, so they need only one code path. A daemon is found by the socket in
+//! its data directory. An address file is not used, because a killed daemon would leave an address that another process
+//! may since have taken, while a stale socket simply rejects connections.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,24 +30,24 @@ use crate::services::intake::{self, Unrestricted};
 use crate::setting::Setting;
 use crate::{config, own_output};
 
-/// The variable with the key for a daemon over a network. No flag takes it: every user of a machine can read its command
-/// lines.
+/// The environment variable with the API key for a remote daemon. There is no flag for it, because every user of a
+/// machine can read its command lines.
 const KEY: &str = "ANTHILL_KEY";
 
-/// A daemon that answers.
+/// A client of a daemon that has responded.
 struct Found {
     client: Client,
-    /// Whether it is reached by its socket; over a network its paths are not those of this machine.
+    /// Whether the daemon is reached by its socket. A remote daemon does not share this machine's paths.
     is_beside: bool,
 }
 
-/// The daemon that was named, which must answer, or that of the data directory, if one does.
+/// Connects to the named daemon, which must respond, or else to the data directory's daemon if one responds.
 async fn find(setting: &Setting) -> Result<Option<Found>, UserError> {
     if let Some(text) = &setting.server {
         let address = text.parse::<Address>();
         let address = address.map_err(|error| UserError::new(&codes::USAGE, error))?;
         let is_beside = matches!(address, Address::Socket(_));
-        // At the other end of a socket the daemon sees which user this is.
+        // On a socket, the daemon identifies the user without a key.
         let key = config::key_from_environment(KEY).filter(|_| !is_beside);
         let client = Client::new(&address, key.as_deref())?;
         client.reach().await?;
@@ -57,7 +58,7 @@ async fn find(setting: &Setting) -> Result<Option<Found>, UserError> {
         return Ok(None);
     };
     let client = Client::new(&Address::Socket(socket), None)?;
-    // A killed daemon leaves its socket behind, and then the directory is free.
+    // A killed daemon leaves a stale socket, in which case the directory is free.
     let is_there = client.reach().await.is_ok();
     Ok(is_there.then_some(Found {
         client,
@@ -65,8 +66,9 @@ async fn find(setting: &Setting) -> Result<Option<Found>, UserError> {
     }))
 }
 
-/// The data directory that remembers where jobs have written their results, and which configuration they were given: that
-/// of a daemon on this machine, which reads the inputs of the next job, else that of this process.
+/// Returns the data directory that records where jobs wrote their results and which configuration they were given. For
+/// a daemon named by its socket this is the daemon's directory, because it reads the next job's inputs. Otherwise it is
+/// this process's.
 pub(crate) fn record_dir(setting: &Setting) -> PathBuf {
     match setting.server.as_deref().map(str::parse::<Address>) {
         Some(Ok(Address::Socket(socket))) => folder_of(&socket),
@@ -74,18 +76,19 @@ pub(crate) fn record_dir(setting: &Setting) -> PathBuf {
     }
 }
 
-/// The folder in which a file lies.
+/// Returns a file's parent directory, or `.` for a bare file name.
 fn folder_of(file: &Path) -> PathBuf {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
     folder.unwrap_or(Path::new(".")).to_owned()
 }
 
-/// The colony of the daemon that `--server` names, or that holds the data directory; `None` where no daemon does.
+/// Returns the services of the daemon that `--server` names or that holds the data directory, or `None` if there is no
+/// daemon.
 pub(crate) async fn server(setting: &Setting, tenant: Option<TenantId>) -> Result<Option<Colony>, Failure> {
     Ok(colony(setting, tenant).await?)
 }
 
-/// Like [`server`], for a caller that does not end with the error.
+/// Like [`server`], but returns a `UserError` for callers that handle the error themselves.
 pub(crate) async fn colony(setting: &Setting, tenant: Option<TenantId>) -> Result<Option<Colony>, UserError> {
     let found = find(setting).await?;
     Ok(found.map(|found| found.client.colony(tenant)))
@@ -110,7 +113,7 @@ pub(crate) fn is_remote(setting: &Setting) -> bool {
     !matches!(address, None | Some(Ok(Address::Socket(_))))
 }
 
-/// The same for what makes no sense without a daemon.
+/// Like [`server`], but fails if there is no daemon.
 pub(crate) async fn daemon(setting: &Setting, tenant: Option<TenantId>) -> Result<Colony, Failure> {
     let colony = server(setting, tenant).await?;
     colony.ok_or_else(|| {
@@ -120,7 +123,8 @@ pub(crate) async fn daemon(setting: &Setting, tenant: Option<TenantId>) -> Resul
     })
 }
 
-/// Jobs to look at: a daemon's, else as they are recorded in the data directory, beside whichever process holds it.
+/// Returns read access to jobs: through the daemon if there is one, or else directly from the data directory, even if
+/// another process holds it.
 pub(crate) async fn jobs(setting: &Setting) -> Result<Arc<dyn JobReads>, Failure> {
     if let Some(colony) = server(setting, None).await? {
         return Ok(colony.jobs);
@@ -131,7 +135,7 @@ pub(crate) async fn jobs(setting: &Setting) -> Result<Arc<dyn JobReads>, Failure
     Ok(recorded(store, boot::clock(), is_held))
 }
 
-/// Jobs to work on: a daemon's, else those of a node in this process, which holds the directory until it is closed.
+/// Connects to the daemon, or else starts a node in this process, which holds the data directory until it is closed.
 pub(crate) async fn workplace(setting: &Setting) -> Result<Workplace, Failure> {
     match Workplace::with_daemon(setting).await? {
         Some(place) => Ok(place),
@@ -139,18 +143,16 @@ pub(crate) async fn workplace(setting: &Setting) -> Result<Workplace, Failure> {
     }
 }
 
-/// Where jobs are worked on.
+/// The daemon or in-process node that runs a command's jobs.
 pub(crate) struct Workplace {
-    /// Its jobs, to look at.
     pub(crate) jobs: Arc<dyn JobReads>,
-    /// Its jobs, to submit, resume, cancel and judge.
     pub(crate) control: Arc<dyn JobControl>,
-    /// The nodes of a daemon's fleet or cluster.
+    /// `None` for an in-process node.
     pub(crate) fleet: Option<Arc<dyn FleetControl>>,
     host: Host,
 }
 
-/// Lets a job file name a bundle that only the daemon has, such as the role of a worker.
+/// Fetches a bundle that a job file names and only the daemon has, such as the role of a worker.
 pub(crate) fn borrow_bundle(setting: &Setting, job: Option<&Path>) -> Result<(), Failure> {
     let Some(name) = job.and_then(crate::job_file::missing_bundle) else {
         return Ok(());
@@ -167,22 +169,21 @@ pub(crate) fn borrow_bundle(setting: &Setting, job: Option<&Path>) -> Result<(),
     })
 }
 
-/// Which process carries jobs out.
+/// The process that runs the jobs.
 enum Host {
-    /// This one.
     Own {
         node: Box<OwnNode>,
-        /// Ends with the node.
+        /// Lives as long as the node.
         _service: JobService,
     },
-    /// A daemon of the same user on this machine, which can read what this process can.
+    /// A daemon of the same user on this machine, which can read the same files as this process.
     Beside,
-    /// A daemon that is sent what its jobs read.
+    /// A daemon to which job inputs must be uploaded.
     Away(Arc<dyn Uploads>),
 }
 
 impl Workplace {
-    /// Jobs of a daemon; `None` where there is none.
+    /// Connects to the daemon, or returns `None` if there is none.
     pub(crate) async fn with_daemon(setting: &Setting) -> Result<Option<Self>, Failure> {
         let Some(Found { client, is_beside }) = find(setting).await? else {
             return Ok(None);
@@ -201,7 +202,7 @@ impl Workplace {
         }))
     }
 
-    /// Jobs of a node in this process.
+    /// Starts a node in this process.
     pub(crate) async fn own(config: &Config) -> Result<Self, UserError> {
         let node = Box::new(Box::pin(NodeBuilder::new(config).start()).await?);
         let service = JobService::new(JobServiceArguments {
@@ -211,7 +212,7 @@ impl Workplace {
             control: None,
             admission: Arc::new(Unrestricted),
             clock: Arc::clone(&node.clock),
-            // A command carries out one job.
+            // A command runs only one job.
             jobs_max: 1,
         });
         let caller = Caller::owner();
@@ -226,7 +227,7 @@ impl Workplace {
         })
     }
 
-    /// The node of this process; `None` where a daemon carries jobs out.
+    /// Returns the in-process node, or `None` if a daemon runs the jobs.
     pub(crate) fn node(&self) -> Option<&Node> {
         match &self.host {
             Host::Own { node, .. } => Some(&node.node),
@@ -234,8 +235,8 @@ impl Workplace {
         }
     }
 
-    /// The job as it can be handed in here. Beside a daemon its paths become absolute. Elsewhere its documents are sent
-    /// first, and its bundle is the one that the daemon has under the same name.
+    /// Adapts a job for submission to this host. For a local daemon, the bundle's path becomes absolute. For a remote
+    /// one, the documents are uploaded first, and the bundle is the daemon's bundle of the same name.
     pub(crate) async fn addressed(
         &self,
         mut spec: JobSpec,
@@ -294,16 +295,16 @@ impl Workplace {
         })
     }
 
-    /// Pauses what runs in this process; what a daemon carries out goes on.
+    /// Pauses the jobs that run in this process. A daemon's jobs keep running.
     pub(crate) async fn stop(&self) {
         if let Some(node) = self.node() {
-            // They are only statistics.
+            // The counters are only statistics, so errors are ignored.
             let _ = node.knowledge().flush_counters().await;
             node.stop().await;
         }
     }
 
-    /// Gives the data directory back, where this process holds it.
+    /// Releases the data directory if this process holds it.
     pub(crate) async fn close(&self) -> Result<(), UserError> {
         match &self.host {
             Host::Own { node, .. } => node.close().await,
@@ -311,7 +312,8 @@ impl Workplace {
         }
     }
 
-    /// Closes behind some work. What closing says may follow from what went wrong before; the first cause is what helps.
+    /// Closes the backend and returns `outcome`. An error in `outcome` takes precedence, because it may be the cause of
+    /// an error in closing.
     pub(crate) async fn close_after<T>(&self, outcome: Result<T, UserError>) -> Result<T, Failure> {
         let closed = self.close().await;
         let value = outcome?;

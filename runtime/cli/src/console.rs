@@ -1,8 +1,8 @@
-//! What the program says: results on the standard output stream, errors on the standard error stream.
+//! Program output: results on standard output, and errors on standard error.
 //!
-//! A reader that went away (`anthill job list | head`) ends a command silently; a stream that cannot be written for
-//! another reason (a full disk, a descriptor that is open for reading) is an error of its own, also of `--help`. Colours
-//! go away by themselves where the stream is no terminal or `NO_COLOR` is set.
+//! A closed pipe (`anthill job list | head`) ends a command silently. Any other write failure, such as a full disk or a
+//! read-only descriptor, is an error, even for `--help`. Colours are disabled if the stream is not a terminal or
+//! `NO_COLOR` is set.
 
 use std::io::{self, IsTerminal as _, Write};
 
@@ -14,12 +14,11 @@ use serde_json::json;
 
 use crate::words;
 
-/// Why a command ended early.
+/// The reason why a command ended early.
 #[derive(Debug)]
 pub enum Failure {
-    /// Something to tell the user.
     UserError(UserError),
-    /// Nothing reads the output any more.
+    /// The reader of standard output has closed the pipe.
     ReaderGone,
 }
 
@@ -47,7 +46,7 @@ impl From<anthill_contracts::ports::store::StoreError> for Failure {
 }
 
 impl Failure {
-    /// The failure as a problem, for a caller to whom a reader that is gone is one.
+    /// Converts the failure into a [`UserError`], for callers that treat a closed pipe as an error.
     pub fn into_problem(self) -> UserError {
         match self {
             Self::UserError(problem) => problem,
@@ -58,7 +57,7 @@ impl Failure {
         }
     }
 
-    /// Whether the standard output stream is what failed, for whatever reason.
+    /// Whether the failure came from writing to standard output, for whatever reason.
     pub fn is_of_output(&self) -> bool {
         match self {
             Self::ReaderGone => true,
@@ -67,14 +66,14 @@ impl Failure {
     }
 }
 
-/// The two streams, and whether people or programs read them.
+/// A command's standard output, as text or as JSON.
 pub struct Console {
     json: bool,
     out: Box<dyn Write>,
 }
 
 impl Console {
-    /// The standard streams.
+    /// Creates a console that writes to standard output.
     pub fn standard(json: bool) -> Self {
         let out: Box<dyn Write> = match Output::open() {
             Output::Open(out) if json => Box::new(out),
@@ -84,35 +83,34 @@ impl Console {
         Self { json, out }
     }
 
-    /// Whether programs read the output.
     pub const fn is_json(&self) -> bool {
         self.json
     }
 
-    /// Prints a line for people; nothing in it can steer their terminal.
+    /// Prints a line of text, replacing characters that could control the terminal.
     pub fn line(&mut self, text: impl std::fmt::Display) -> Result<(), Failure> {
         Ok(writeln!(self.out, "{}", words::harmless(&text.to_string()))?)
     }
 
-    /// Prints a line that begins in a colour, an escape sequence of this program's own.
+    /// Prints `begin` in `colour`, followed by `rest`. `colour` is a trusted escape sequence and is not sanitized.
     pub fn coloured(&mut self, colour: &str, begin: &str, rest: &str) -> Result<(), Failure> {
         let begin = words::harmless(begin);
         let rest = words::harmless(rest);
         Ok(writeln!(self.out, "{colour}{begin}\u{1b}[0m{rest}")?)
     }
 
-    /// Prints bytes as they are.
+    /// Writes bytes unchanged and flushes them.
     pub fn bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.out.write_all(bytes)?;
         Ok(self.out.flush()?)
     }
 
-    /// Prints one JSON document on several lines.
+    /// Pretty-prints one JSON document.
     pub fn document(&mut self, value: &impl Serialize) -> Result<(), Failure> {
         self.json_with(value, serde_json::to_string_pretty)
     }
 
-    /// Prints one JSON object on one line and sends it off.
+    /// Prints one JSON object on one line and flushes it.
     pub fn object(&mut self, value: &impl Serialize) -> Result<(), Failure> {
         self.json_with(value, serde_json::to_string)?;
         Ok(self.out.flush()?)
@@ -124,13 +122,13 @@ impl Console {
         encode: impl Fn(&T) -> serde_json::Result<String>,
     ) -> Result<(), Failure> {
         let text = encode(value).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        // JSON has its own escapes, and what it says must stay what it is.
+        // Not sanitized: JSON has its own escapes, and its values must not change.
         Ok(writeln!(self.out, "{text}")?)
     }
 }
 
-/// The standard output stream. The standard library takes a descriptor that may not be written for one that is closed,
-/// and swallows what is written to it; here it is an error.
+/// Standard output, with an error for writes to a read-only descriptor. The standard library treats such a descriptor
+/// as closed and silently discards the writes.
 enum Output {
     Open(io::Stdout),
     ReadOnly,
@@ -164,14 +162,14 @@ impl Write for Output {
     }
 }
 
-/// Prints bytes that are a result themselves, beside any console.
+/// Writes bytes unchanged to standard output, without a [`Console`].
 pub fn raw(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = Output::open();
     out.write_all(bytes)?;
     Ok(out.flush()?)
 }
 
-/// Prints what clap has rendered, in colours where the stream takes them.
+/// Prints text rendered by clap, in colour if the stream supports it.
 pub fn rendered(text: &clap::builder::StyledStr) -> Result<(), Failure> {
     match Output::open() {
         Output::Open(out) => write!(anstream::AutoStream::auto(out), "{}", text.ansi())?,
@@ -180,7 +178,7 @@ pub fn rendered(text: &clap::builder::StyledStr) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The words with which the advice at the end of a message starts.
+/// The prefixes that identify advice at the end of a message.
 const ADVICE: [&str; 14] = [
     "add ",
     "check ",
@@ -198,7 +196,8 @@ const ADVICE: [&str; 14] = [
     "use ",
 ];
 
-/// Returns a problem and its one remedy. The advice in a message is more specific than that of its code, and replaces it.
+/// Returns a problem and a single remedy. Advice in the message replaces the code's remedy, because it is more
+/// specific.
 fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str, String) {
     let clauses = message
         .match_indices([':', ';'])
@@ -206,7 +205,7 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
     let mut advised = clauses.filter(|(problem, rest)| {
         problem.matches('`').count() % 2 == 0 && ADVICE.iter().any(|word| rest.starts_with(word))
     });
-    // Other codes quote programs, servers or providers, whose words are no advice of ours.
+    // Messages with other codes quote programs, servers or providers, whose text must not be presented as our advice.
     let is_own = [
         &codes::SPEC_VALUE,
         &codes::USAGE,
@@ -217,7 +216,7 @@ fn with_one_remedy<'a>(code: &Code, message: &'a str, remedy: &str) -> (&'a str,
         &codes::DATABASE_UNUSABLE,
     ]
     .contains(&code);
-    // The name of a key alone states no problem, and several pieces of advice belong to several problems.
+    // A key's name alone does not state a problem, and several pieces of advice mean several problems.
     if let Some((problem, advice)) = advised.next()
         && is_own
         && problem.split(' ').count() > 3
@@ -254,7 +253,7 @@ pub fn report(code: &Code, [message, remedy]: &[String; 2], json: bool) {
     } else {
         words::name(&format!("error: {}: {message} (remedy: {remedy})", code.id)).into_owned()
     };
-    // Where the error stream is closed there is no reader left to tell; the exit code still speaks.
+    // If standard error is closed, only the exit code can report the failure.
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 

@@ -64,7 +64,7 @@ impl Assignment {
     }
 }
 
-/// Parses whole arguments from JSON, or from the file named after `@`.
+/// Parses a complete set of arguments from JSON, or from the file named after `@`.
 pub(crate) fn parse_arguments(text: &str) -> Result<Value, UserError> {
     let json = match text.strip_prefix('@') {
         Some(path) => std::fs::read_to_string(path)

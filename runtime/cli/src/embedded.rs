@@ -1,7 +1,7 @@
-//! A node in a data directory of its own that is gone with it: for commands that try something out and keep nothing.
+//! A node with a temporary data directory, for commands that try something out and persist nothing.
 //!
-//! It carries out a real job on the real node. The command that starts it can wrap the node's ports, to write down what
-//! is said or to inject faults. Nodes that keep their jobs are started without that.
+//! It runs real jobs on the real node. The command can wrap the node's ports to record their traffic or inject faults,
+//! which is not done for nodes that persist their jobs.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use crate::console::Failure;
 use crate::own_node::OwnNode;
 use crate::signals::Signals;
 
-/// Exit code of a command that a signal has stopped.
+/// The exit code of a command that was stopped by a signal.
 pub(crate) const STOPPED: u8 = 130;
 
 /// The notice that a trial runs as a draft.
@@ -40,24 +40,24 @@ pub(crate) fn needs_draft(bundle: &Bundle) -> bool {
     bundle.tools.values().any(|tool| tool.effect.writes())
 }
 
-/// The node with its folder.
+/// A node and its temporary directory.
 pub(crate) struct EmbeddedNode {
     node: Node,
     store: Arc<dyn Engine>,
     knowledge: Arc<KnowledgeDb>,
     signals: Signals,
     stopping: JoinSet<()>,
-    /// Removed when the rest is gone.
+    /// Declared last, so that it is removed after the other fields are dropped.
     _folder: TempDir,
 }
 
 impl EmbeddedNode {
-    /// Starts the node of this configuration in a folder of its own, with what `wrap` makes of its arguments.
+    /// Starts a node in a temporary directory. `wrap` can modify the node's arguments first.
     pub(crate) async fn start(
         config: &Config,
         wrap: impl FnOnce(NodeArguments) -> NodeArguments,
     ) -> Result<Self, Failure> {
-        // Before anything else: once a process has listened for signals, they no longer end it by themselves.
+        // Listen first: once a process has listened for signals, they no longer terminate it by default.
         let signals = Signals::listen()?;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
         let data_dir = folder.path().join("data");
@@ -78,29 +78,28 @@ impl EmbeddedNode {
         })
     }
 
-    /// The jobs as they are recorded.
+    /// Returns read access to the recorded jobs.
     pub(crate) fn jobs(&self) -> Arc<dyn JobReads> {
         recorded(Arc::clone(&self.store) as _, boot::clock(), Arc::new(|| true))
     }
 
-    /// What the jobs have left behind.
     pub(crate) fn store(&self) -> &dyn Store {
         &*self.store
     }
 
-    /// Whether a signal has asked the process to stop, also between two jobs.
+    /// Whether a stop signal has arrived, including between two jobs.
     pub(crate) fn is_stopping(&mut self) -> bool {
         !self.stopping.is_empty() || self.signals.next().now_or_never().is_some()
     }
 
-    /// Carries a job out until it ends or pauses. A first signal stops the node in order, and the job pauses; after a
-    /// second one nothing is waited for, and there is no end to tell.
+    /// Runs a job until it ends or pauses. A first signal stops the node gracefully, which pauses the job. A second one
+    /// returns `None` at once.
     pub(crate) async fn run(&mut self, spec: JobSpec) -> Result<Option<(JobId, JobEnd)>, Failure> {
         let run = self.node.submit(spec).await?;
         self.follow(run).await
     }
 
-    /// Goes on with a job that has paused.
+    /// Resumes a paused job, and waits like [`Self::run`].
     pub(crate) async fn resume(&mut self, job_id: JobId) -> Result<Option<(JobId, JobEnd)>, Failure> {
         let run = self.node.resume(job_id, None).await?;
         self.follow(run).await
@@ -132,7 +131,7 @@ impl EmbeddedNode {
         }
     }
 
-    /// Stops the node; what its jobs have left behind can still be read.
+    /// Stops the node. The store remains readable.
     pub(crate) async fn stop(&self) {
         self.node.stop().await;
     }
@@ -140,7 +139,8 @@ impl EmbeddedNode {
 
 impl Drop for EmbeddedNode {
     fn drop(&mut self) {
-        // A thread that still wrote would make the folder anew; what cannot be kept is not wanted either.
+        // Stop the writer threads, which would otherwise recreate the directory. Errors are ignored, because the data
+        // is discarded.
         let _ = (self.knowledge.close(), self.store.close());
     }
 }

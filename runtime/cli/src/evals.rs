@@ -1,11 +1,9 @@
-//! Evals: golden jobs of a bundle, and what must come of them, as they are and under trouble, which is an injected
-//! fault.
+//! Evals: a bundle's golden jobs and their expected outcomes, run both normally and under injected faults.
 //!
-//! An eval is a file `evals/NAME.toml` in a bundle. It is no part of the bundle that a job keeps: a new eval must not
-//! change the address of the roles that it tries. Its job is a real one, on the real node, in a data directory that is
-//! deleted afterwards. Faults are injected between the node and its ports, so the bundle meets them as it would in any
-//! other job. The choice rejected was a scripted model that answers wrongly: that would try the script, and not the
-//! bundle.
+//! An eval is a file `evals/NAME.toml` in a bundle. It is not part of the bundle that a job stores, because a new eval
+//! must not change the address of the roles that it tests. Its job runs on the real node, in a data directory that is
+//! deleted afterwards. Faults are injected between the node and its ports, so the bundle sees them as it would in any
+//! other job. A scripted model with wrong answers is not used, because that would test the script and not the bundle.
 
 mod commit;
 mod compare;
@@ -47,7 +45,7 @@ pub use record::{Recorded, record};
 pub use runs::{EvalRun, Matrix};
 pub use trouble::TroubleKind;
 
-/// The folder of a bundle in which its evals lie.
+/// The name of the directory in a bundle that contains its evals.
 pub const FOLDER: &str = "evals";
 
 /// Contents of `evals/NAME.toml`. Paths are relative to the bundle's directory.
@@ -77,7 +75,7 @@ pub enum EvalJob {
     Inline(Box<JobSpec>),
 }
 
-/// Reads a path or a job. An untagged enum would say of a misspelt key only that nothing fits.
+/// Accepts a path or a job. With an untagged enum, a misspelt key would only be reported as matching no variant.
 impl<'de> Deserialize<'de> for EvalJob {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct PathOrJob;
@@ -101,23 +99,22 @@ impl<'de> Deserialize<'de> for EvalJob {
     }
 }
 
-/// An eval with its job as it can be submitted.
+/// A loaded eval whose job is ready to submit.
 #[derive(Debug, Clone)]
 pub struct ReadyEval {
-    /// Its name: that of its file.
+    /// The file name, without its extension.
     pub name: String,
-    /// What it says.
     pub eval: Eval,
-    /// The job. One task of it runs at a time, so that its calls have an order.
+    /// Runs one task at a time, so that its calls have a defined order.
     pub job: JobSpec,
-    /// The bundle that works on it instead of the folder that the job names.
+    /// A stored bundle to run instead of the directory that the job names.
     pub kept: Option<Arc<KeptBundle>>,
 }
 
-/// Reads the evals of the bundle `home` for the roles of a bundle, usually the same one; all, or the one with this
-/// name. What is wrong with any of them is told before one is run.
+/// Loads the evals in the bundle `home`, or the one named `only`, to run against `bundle`, which is usually the same.
+/// All of them are validated before any runs.
 pub fn ready(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<ReadyEval>, UserError> {
-    // What is wrong with the roles is told as that, and not as a flaw of a job.
+    // Open the bundle first, so that its errors are not reported as errors of a job.
     bundles::open(bundle)?;
     let refused = |message: String| UserError::new(&codes::BUNDLE_INVALID, message);
     let bundle = std::path::absolute(bundle)
@@ -142,7 +139,7 @@ pub fn ready(home: &Path, bundle: &Path, only: Option<&str>) -> Result<Vec<Ready
     wanted.map(|name| one(home, name, &bundle)).collect()
 }
 
-/// The names of a bundle's evals, in their order.
+/// Returns the sorted names of a bundle's evals.
 fn names(home: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(home.join(FOLDER)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -151,7 +148,7 @@ fn names(home: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
-        // Beside the files lie folders with their documents.
+        // Skip the directories that contain the evals' documents.
         names.extend(name.to_string_lossy().strip_suffix(".toml").map(str::to_owned));
     }
     names.sort();
@@ -195,7 +192,7 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
     })
 }
 
-/// The first limits, and where they say nothing the others.
+/// Returns the limits in `own`, with unset ones taken from `others`.
 fn above(own: &Limits, others: &Limits) -> Limits {
     Limits {
         tokens_in: own.tokens_in.or(others.tokens_in),

@@ -1,6 +1,6 @@
-//! Writes a job's result to its folder, each file whole or not at all.
+//! Writes a job's result to its output directory, each file atomically.
 //!
-//! The folder is made first, before anything is spent on a job whose result could not be written.
+//! The directory is created first, so that nothing is spent on a job whose result could not be written.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,7 +16,7 @@ use crate::write_file::whole;
 pub(crate) mod report;
 pub(crate) mod texts;
 
-/// Makes the folder and sees that it can be written.
+/// Creates the directory and checks that it is writable.
 pub fn prepare(folder: &Path) -> Result<(), UserError> {
     let probe = || -> io::Result<()> {
         fs::create_dir_all(folder)?;
@@ -25,8 +25,8 @@ pub fn prepare(folder: &Path) -> Result<(), UserError> {
     probe().map_err(|error| refused(folder, &error))
 }
 
-/// The folder of a job while a command waits for its result. One that was chosen by the job's name goes with this where
-/// nothing was written to it; one that a person has named stays.
+/// A job's output directory while a command waits for the result. On drop, a default directory is removed if it is
+/// still empty. One that the user named is left in place.
 #[derive(Debug)]
 pub struct ResultFolder(pub PathBuf);
 
@@ -37,13 +37,13 @@ impl Drop for ResultFolder {
             .parent()
             .is_some_and(|above| above.ends_with(DEFAULT_FOLDERS))
         {
-            // It is refused where files lie in it.
+            // This fails, as intended, if the directory is not empty.
             let _ = fs::remove_dir(&self.0);
         }
     }
 }
 
-/// Writes the files of a result and answers with their paths.
+/// Writes the files of a result and returns their paths.
 pub async fn write(folder: &Path, files: &[ResultFile]) -> Result<Vec<PathBuf>, Failure> {
     fs::create_dir_all(folder).map_err(|error| refused(folder, &error))?;
     let mut written = Vec::new();

@@ -1,7 +1,7 @@
-//! From a job file and the flags beside it to a spec that can be submitted.
+//! Builds a job spec from a job file and command-line flags.
 //!
-//! Relative inputs are taken from the job file's folder, `--input` from the current one and instead of the file's. What
-//! cannot work is refused here, before a data directory is opened: a job that is wrong leaves no trace.
+//! Relative inputs in the file are resolved against its directory. `--input` is resolved against the current directory
+//! and replaces them. An invalid job is rejected here, before a data directory is opened, so it leaves no trace.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,20 +23,17 @@ use serde_json::json;
 
 use crate::{bundles, document};
 
-/// What the command line changes in a job file.
+/// Command-line overrides for a job file.
 #[derive(Debug, Clone, Default)]
 pub struct JobFlags {
-    /// Inputs that replace the file's.
+    /// Replaces the file's inputs unless empty.
     pub inputs: Vec<PathBuf>,
-    /// The question that replaces the file's.
     pub goal: Option<String>,
-    /// The model that replaces the file's.
     pub model: Option<ModelName>,
-    /// Limits that replace the file's, each in its dimension.
+    /// Each flag replaces the file's limit in one dimension.
     pub budget: Vec<BudgetFlag>,
-    /// A workspace, for a job whose file may have none.
+    /// Enables a workspace, even if the file has none.
     pub workspace: Option<WorkspaceSpec>,
-    /// Settings that replace those of its `rows`.
     pub rows: RowFlags,
 }
 
@@ -67,7 +64,7 @@ pub struct RowFlags {
     /// Format of the output: csv, tsv, xlsx or jsonl [default: the input's]
     #[arg(long, help_heading = "Rows")]
     pub format: Option<TableFormat>,
-    /// Run all rows, even those whose result an earlier job has
+    /// Run all rows, even if an earlier job has their result
     #[arg(long, help_heading = "Rows")]
     pub fresh: bool,
 }
@@ -103,7 +100,7 @@ impl RowFlags {
 }
 
 impl JobFlags {
-    /// Returns the goal of a job without a file. Rows need none.
+    /// Returns the goal for a job without a file. A job over rows needs none, and defaults to an empty one.
     fn goal(&self) -> Option<&str> {
         self.goal
             .as_deref()
@@ -111,29 +108,30 @@ impl JobFlags {
     }
 }
 
-/// The steps of an agent file in a workspace: the job's budget, at which it pauses, and the most that a task can have, at which it fails.
+/// The step limits for an agent file in a workspace: the job's budget, at which it pauses, and the limit per task, at
+/// which the task fails.
 const WORKSPACE_STEPS: (u64, u32) = (200, 1000);
 
-/// The steps of a team that has no job file: the job's budget, at which it pauses.
+/// The step budget of a team without a job file. The job pauses when it is used up.
 const TEAM_STEPS: u64 = 2000;
 
-/// The most steps of each of its tasks. A lead takes one for each delegation.
+/// The step limit of each task of such a team. A lead uses one step per delegation.
 const TEAM_STEPS_PER_TASK: u32 = 200;
 
-/// The documents that a plan is checked for before anybody has counted them.
+/// The number of documents assumed when a plan is validated, before the real ones are counted.
 const DOCUMENTS: usize = 2;
 
 /// Maximum length of a job name.
 const NAME_CHARS_MAX: usize = 63;
 
-/// What stands for no limit.
+/// The `--budget` value that removes a limit.
 const NO_LIMIT: &str = "none";
 
 /// One `--budget DIMENSION=LIMIT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BudgetFlag {
     dimension: Dimension,
-    /// Nothing takes the file's limit away.
+    /// `None` removes the file's limit.
     limit: Option<u64>,
 }
 
@@ -176,7 +174,7 @@ fn parse_limit(dimension: Dimension, value: &str) -> Result<u64, String> {
     }
 }
 
-/// These limits with what some flags change of them; a later flag of a dimension goes above an earlier one.
+/// Applies `flags` to `limits`. The last flag for a dimension wins.
 fn changed(mut limits: Limits, flags: &[BudgetFlag]) -> Limits {
     for BudgetFlag { dimension, limit } in flags.iter().copied() {
         match dimension {
@@ -193,7 +191,7 @@ fn changed(mut limits: Limits, flags: &[BudgetFlag]) -> Limits {
     limits
 }
 
-/// The limits to which some flags raise those of a job that has begun, if there are any.
+/// Returns the raised limits for a job that has already started, or `None` if there are no flags.
 pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<Limits>, UserError> {
     if let Some(flag) = flags.iter().find(|flag| flag.limit.is_none()) {
         let message = format!(
@@ -207,7 +205,8 @@ pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<Limits>, UserError> 
     Ok((limits != Limits::default()).then_some(limits))
 }
 
-/// Loads the job file if there is one, and otherwise makes a job for the built-in bundle from the flags alone.
+/// Builds a job from `path`, which is a job file, an agent file or a directory of roles. Without a path, builds a job
+/// for the built-in bundle from the flags alone.
 pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, UserError> {
     match path {
         Some(path)
@@ -236,14 +235,14 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
     ready(spec, (Path::new(""), "the command line"), flags)
 }
 
-/// Returns the name of a job file's bundle, if nothing beside the file has that name.
+/// Returns the bundle name in a job file if no file or directory of that name is next to it.
 pub(crate) fn missing_bundle(path: &Path) -> Option<String> {
     let spec: JobSpec = document::load(path.is_file().then_some(path)?, &codes::SPEC_MISSING).ok()?;
     let name = String::from(spec.bundle?);
     (is_name(&name) && !path.with_file_name(&name).exists()).then_some(name)
 }
 
-/// Makes the job that runs one agent file.
+/// Builds the job that runs one agent file.
 fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     if !path.is_file() {
         let message = format!("the agent file `{}` does not exist", path.display());
@@ -260,7 +259,7 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     if flags.rows.rows.is_some() && std::fs::read_to_string(path).is_ok_and(is_unmarked) {
         return Err(UserError::new(&codes::SPEC_VALUE, RowsSpec::NEEDS_FIELDS));
     }
-    // The role of a table may list its own models.
+    // A role that runs over a table may list its own models.
     if flags.model.is_none() && flags.rows.rows.is_none() {
         return Err(UserError::new(
             &codes::USAGE,
@@ -279,10 +278,10 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     ready(spec, (Path::new(""), "the command line"), flags)
 }
 
-/// Makes the job that runs a directory of roles.
+/// Builds the job that runs a directory of roles.
 fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let shown = path.display();
-    // Ignoring it would ignore its budget.
+    // Use the directory's job file if there is one, or its budget would be ignored.
     if let Some(file) = ["job.toml", "job.json"]
         .map(|name| path.join(name))
         .iter()
@@ -331,15 +330,15 @@ fn name_after(input: &Path) -> String {
     if name.is_empty() { "job".to_owned() } else { name }
 }
 
-/// Reads a job file, applies the flags, and checks what can be checked without running.
+/// Reads a job file, applies the flags and validates the job.
 pub fn load(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let spec: JobSpec = document::load(path, &codes::SPEC_MISSING)?;
     let folder = path.parent().unwrap_or(Path::new(""));
     ready(spec, (folder, &path.display().to_string()), flags)
 }
 
-/// Applies the flags to a job that stands in the file of this name, and checks what can be checked without running. Its
-/// relative paths are taken from `folder`.
+/// Applies the flags to a job and validates it. Relative paths are resolved against `folder`, and `name` identifies the
+/// job's file in errors.
 pub fn ready(
     mut spec: JobSpec,
     (folder, name): (&Path, &str),
@@ -356,7 +355,7 @@ pub fn ready(
         without_mark(&goal).clone_into(&mut spec.goal);
     }
     if let Some(model) = flags.model {
-        // A person who names the model leaves nothing to choose.
+        // An explicit model disables the automatic choice of models.
         spec.use_only(model);
     }
     if let Some(asked) = flags.workspace {
@@ -377,7 +376,7 @@ pub fn ready(
     Ok(spec)
 }
 
-/// Makes every input absolute and sees that it exists. Those in `replaced`, if any, stand in their place.
+/// Makes every input absolute and checks that it exists. If `replaced` is not empty, it replaces the inputs.
 pub(crate) fn place_inputs(
     spec: &mut JobSpec,
     folder: &Path,
@@ -411,7 +410,7 @@ fn existing(path: &Path) -> Result<PathBuf, UserError> {
     })
 }
 
-/// Refuses a limit of zero, which is most likely a slip.
+/// Rejects a limit of zero, which is most likely a mistake.
 fn check_limits(limits: &Limits) -> Result<(), UserError> {
     match Dimension::ALL
         .into_iter()

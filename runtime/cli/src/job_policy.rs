@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::console::Failure;
 use crate::write_file::whole;
 
-/// The directory within the data directory. It has one file per job, which contains the path of the policy.
+/// The subdirectory of the data directory with one file per job, which contains the path of its policy.
 const DIRECTORY: &str = "job-policies";
 
 /// Records the policy file of a job.
@@ -30,7 +30,6 @@ pub(crate) async fn record(data_dir: &Path, job_id: JobId, policy: &Path) -> Res
         .map(drop)
 }
 
-/// Returns the recorded policy file of a job, if any.
 pub(crate) fn recorded(data_dir: &Path, job_id: JobId) -> Result<Option<PathBuf>, UserError> {
     let file = data_dir.join(DIRECTORY).join(job_id.to_string());
     match fs::read(&file) {
@@ -40,7 +39,8 @@ pub(crate) fn recorded(data_dir: &Path, job_id: JobId) -> Result<Option<PathBuf>
     }
 }
 
-/// Fails if a job would run in this process without the policy or the limits of the stopped daemon whose directory it is in.
+/// Fails if a job would run in this process without the policy or limits of the stopped daemon that owns the data
+/// directory.
 pub(crate) fn require(config: &Config) -> Result<(), UserError> {
     let Some(control) = anthill_daemon::policy::missing(config) else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Reads the effect ledger, across its pages.
+//! Paginated reads of the effect ledger.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,6 @@ use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, CallView}
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::store::JobRow;
 
-/// Rows that are read at once.
 const PAGE_ROWS: usize = 200;
 
 /// Whether a reason code means that a call waits for a person.

@@ -83,17 +83,17 @@ use clap::error::ErrorKind;
 use crate::call::Call;
 use crate::console::{Console, Failure};
 
-/// Like [`run`], with native roles, composers and checks of your own. Call it once, before anything else of this crate:
-/// what is registered later is ignored.
+/// Like [`run`], but with your own native roles, composers and checks. Call it once, before anything else in this
+/// crate, because later registrations are ignored.
 pub fn run_with(arguments: impl IntoIterator<Item = OsString>, natives: Natives) -> ExitCode {
     bundles::register(natives);
     run(arguments)
 }
 
-/// Carries out one command line, the program's name included, and answers with the exit code.
+/// Runs a command line, including the program's name, and returns the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    // An application that passes on its own command line can be started again as a launcher or an extractor.
+    // An application that passes its own command line may have been re-executed as a launcher or an extractor.
     if arguments.iter().cloned().eq(std::env::args_os())
         && let Some(exit) = anthill_programs::launch_if_requested(arguments.iter().cloned())
             .or_else(|| boot::extract_if_requested(arguments.iter().cloned()))
@@ -117,13 +117,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(problem.code.exit)
 }
 
-/// The exit code, once all that was printed has left the process: what is still held would be lost in silence.
+/// Flushes standard output and returns `exit`. Buffered output would otherwise be lost silently.
 fn flushed(exit: u8) -> Result<u8, Failure> {
     std::io::stdout().flush()?;
     Ok(exit)
 }
 
-/// How the command ended, and how it is told: whether as JSON, and with which call in its words.
+/// Parses and runs a command. Returns its result and how to report an error: whether as JSON, and the invocation to use
+/// in suggested commands.
 fn perform(arguments: Vec<OsString>) -> (Result<u8, Failure>, (bool, Call)) {
     let json_wanted = arguments.iter().skip(1).any(|argument| argument == "--json");
     let typed = Call::typed(&arguments);
@@ -144,7 +145,7 @@ fn perform(arguments: Vec<OsString>) -> (Result<u8, Failure>, (bool, Call)) {
     }
 }
 
-/// Help and version are answers; everything else is told in one line.
+/// Prints requested help or version text, and turns any other parse error into a one-line message.
 fn usage(error: &clap::Error) -> Result<u8, Failure> {
     let asked = matches!(
         error.kind(),
@@ -165,7 +166,7 @@ fn usage(error: &clap::Error) -> Result<u8, Failure> {
     Err(UserError::new(&codes::USAGE, without_database_url(usage_line(&text)) + &hint).into())
 }
 
-/// The command that lists what the first missing argument could be.
+/// Returns the command that lists the possible values of the first missing argument.
 fn where_listed(rendered: &str) -> Option<&'static str> {
     let lists = [
         ("<JOB>", "job list"),
@@ -182,7 +183,7 @@ fn where_listed(rendered: &str) -> Option<&'static str> {
     found.map(|(_, command)| command)
 }
 
-/// The message and the tips of clap's text, without the usage below them.
+/// Extracts the message and tips from clap's error text, without the usage below them.
 fn usage_line(rendered: &str) -> String {
     rendered
         .lines()

@@ -1,4 +1,4 @@
-//! The log on the standard error stream. It is written through the progress bars, so that a line never lands inside one.
+//! Logging to standard error. Progress bars are suspended for each write, so that a line never lands inside one.
 
 use std::io::{self, Write};
 
@@ -10,10 +10,11 @@ use anthill_daemon::telemetry::{Log, filter_of};
 use indicatif::MultiProgress;
 use tracing_subscriber::fmt::format::FmtSpan;
 
-/// What any other command logs by default: it reports its own errors in one line, so only warnings that nothing else shows.
+/// The default log filter of commands other than the daemon. They report their own errors in one line, so only warnings
+/// that appear nowhere else are logged.
 const COMMAND_LOG: &str = "off,anthill_notice=warn";
 
-/// Begins to log; `bars` is where a terminal's bars are drawn.
+/// Initializes logging. `bars` holds the terminal's progress bars.
 pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<Log, UserError> {
     let filter = filter_of(config, COMMAND_LOG)?;
     let bars = bars.clone();
@@ -22,7 +23,8 @@ pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<Lo
         .with_env_filter(filter)
         .with_ansi(coloured && config.log_format == LogFormat::Text)
         .with_span_events(FmtSpan::NONE)
-        // They would be told on the stream that has just failed, and that panics: a daemon would end with the reader of its log.
+        // Internal errors would be printed to the stream that has just failed, which panics. A daemon would then exit
+        // when its log's reader does.
         .log_internal_errors(false)
         .with_writer(move || Sink(bars.clone()));
     let (log, started) = match config.log_format {
@@ -40,7 +42,7 @@ pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<Lo
     Ok(log)
 }
 
-/// The error stream, with the bars out of the way.
+/// A writer to standard error that suspends the progress bars.
 struct Sink(MultiProgress);
 
 impl Write for Sink {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// Gives freed pages back soon: a long-lived node with a burst behind it must not keep the burst's memory.
+/// Returns freed pages to the OS promptly, so that a long-lived node does not retain the memory of a burst.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,6 +1,6 @@
-//! The knowledge of a data directory without a daemon: for commands that read it, and for those that change it.
+//! Access to a data directory's knowledge without a daemon, for reading or for changing it.
 //!
-//! Commands get the same ports as from a daemon, so they do not know which one they ask.
+//! Commands get the same ports as from a daemon, so they work the same way in both cases.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use crate::config::Config;
 use crate::{boot, learning};
 
-/// What was learned, to look at, also beside a process that owns it.
+/// Opens the knowledge store for reading, even if another process owns it.
 pub(crate) fn reads(config: &Config, caller: &Caller) -> Result<Arc<dyn KnowledgeReads>, UserError> {
     let store = boot::open_knowledge_read_only(config)?.ok_or_else(|| {
         let message = format!("no knowledge is stored in {} yet", config.data.dir.display());
@@ -31,8 +31,8 @@ pub(crate) fn reads(config: &Config, caller: &Caller) -> Result<Arc<dyn Knowledg
     Ok(service(config, Arc::new(store), Beside::default()).reads(caller))
 }
 
-/// What was learned, to be changed by this process alone. The second value holds the data directory, and is to be stopped
-/// behind the work.
+/// Opens the knowledge store exclusively, for changes. The second value holds the data directory and must be stopped
+/// afterwards.
 pub(crate) async fn control(
     config: &Config,
     caller: &Caller,
@@ -54,7 +54,7 @@ pub(crate) async fn control(
     Ok((service.control(alone.handle.clone(), caller), alone))
 }
 
-/// What is open beside the knowledge.
+/// The other stores that the knowledge service uses, if they are open.
 #[derive(Default)]
 struct Beside {
     jobs: Option<Arc<dyn Store>>,
@@ -84,8 +84,8 @@ fn service(
     })
 }
 
-/// The models of a configuration, opened when one is looked for. Most commands look for none, and work where the
-/// configuration of models does not.
+/// Opens the configured models only when one is requested. Most commands request none, and so work even if the model
+/// configuration is invalid.
 struct Configured(Config);
 
 impl Models for Configured {
@@ -98,8 +98,8 @@ impl Models for Configured {
     }
 }
 
-/// The number that this node has in its facts, and in the certificates of its fleet. A data directory without knowledge gets one
-/// now.
+/// Returns the number that identifies this node in its facts and in its fleet's certificates. Assigns one if the data
+/// directory has none yet.
 pub(crate) async fn number(config: &Config) -> Result<u64, UserError> {
     if let Some(store) = boot::open_knowledge_read_only(config)?
         && let Some(number) = node_number(&store).await?
@@ -117,7 +117,7 @@ fn drawn_number() -> u64 {
     u64::from_le_bytes(number)
 }
 
-/// The knowledge of a data directory that a command holds.
+/// A knowledge actor that runs in a command's process and holds the data directory.
 pub(crate) struct OfflineKnowledge {
     pub(crate) handle: KnowledgeHandle,
     store: Arc<KnowledgeDb>,
@@ -152,10 +152,10 @@ impl OfflineKnowledge {
         })
     }
 
-    /// Stops the actor and gives the directory back.
+    /// Stops the actor and releases the data directory.
     pub(crate) async fn stop(self) -> Result<(), UserError> {
         (self.stop)();
-        // What it was asked to keep has been acknowledged by now; how its task ended changes nothing.
+        // All writes have been acknowledged by now, so the task's result does not matter.
         let _ = self.task.await;
         Ok(self.store.close()?)
     }

@@ -1,19 +1,23 @@
-//! Which folders the jobs of a data directory write to, and what they have written there.
+//! Tracks the output directories of a data directory's jobs, and the files written there.
 //!
-//! The record lies in the data directory as a small file of its own: it must be there before a job lists its inputs,
-//! and the journal of another job, which may have run anywhere, says nothing of folders. Three things follow from it. No
-//! job reads results as documents: a folder that was made for results is left out whole; where results were written
-//! beside a person's documents, only the files that are written are, as long as they are what was written. A job that goes
-//! on writes to the folder in which it began. And nothing is replaced but a result of the same question over the same
-//! inputs: another job's result and a person's own file stay. The choice rejected was to go by names alone: a document
-//! may be called `brief.md` too. What no record knows of any more is known by the report beside it.
+//! The record is a small separate file in the data directory, because it must exist before a job lists its inputs, and
+//! because the journal of another job, which may have run anywhere, does not contain directories. It provides three
+//! guarantees:
 //!
-//! The record also says which configuration a job was given: it is no part of the job, and a command that goes on with the
-//! job needs it.
+//! - No job reads results as documents. A directory created for results is excluded entirely. If results were written
+//!   next to a user's documents, only the written files are excluded, and only while they are unmodified.
+//! - A resumed job writes to the directory in which it started.
+//! - Only a result of the same question over the same inputs is replaced, never another job's result or a user's file.
 //!
-//! Beside a daemon several commands write their results at once. So each change locks the data directory, reads the
-//! record, and writes it whole; nothing is kept in between. Readers need no lock: they find the record as it was or as
-//! it is.
+//! File names alone are not used, because a document may also be called `brief.md`. A result that is missing from the
+//! record is recognized by the report next to it.
+//!
+//! The record also stores which configuration a job was given, because that is not part of the job and a command that
+//! resumes the job needs it.
+//!
+//! With a daemon, several commands can write their results at once. Each change therefore locks the data directory,
+//! reads the record and rewrites it atomically, and nothing is cached. Readers need no lock, because they see either
+//! the old record or the new one.
 
 use std::collections::VecDeque;
 use std::fs::{DirBuilder, File};
@@ -37,40 +41,39 @@ use crate::console::Failure;
 use crate::export::{self, report};
 use crate::write_file::whole;
 
-/// Most folders that are remembered; the oldest is forgotten first.
+/// The maximum number of directories in the record. The oldest are dropped first.
 const FOLDERS_MAX: usize = 4096;
 
-/// Where the result of a job goes.
+/// The destination of a job's result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The folder, as it is shown.
+    /// The directory, as it is shown to the user.
     pub folder: PathBuf,
-    /// What the job asks, and of which inputs as they are seen from the data directory.
+    /// The hash of the job's goal and inputs, with paths relative to the data directory.
     question: Digest,
-    /// The same as it is seen from everywhere.
+    /// Like `question`, but with absolute paths and the data directory's own path. It is stored in `result.json`.
     pub(crate) asked: Digest,
-    /// What it asks, in words; empty where they are no longer known.
+    /// Empty if it is no longer known.
     goal: String,
-    /// Of which files and folders it asks that.
     inputs: Vec<PathBuf>,
-    /// What the files of its result may be called.
+    /// The possible names of the result files.
     names: Vec<String>,
-    /// The job's name, where the folder was chosen by it; `None` where a person has named the folder, or the job has
-    /// begun there.
+    /// The job's name, if the directory was derived from it. `None` if the user named the directory, or the job started
+    /// there.
     chosen_for: Option<String>,
 }
 
-/// The output folders of a data directory.
+/// The output directories of a data directory's jobs.
 #[derive(Debug, Clone)]
 pub struct Outputs {
     data_dir: PathBuf,
-    /// The configuration that this process was given.
+    /// The configuration file that this process was given.
     config: Option<PathBuf>,
 }
 
 impl Outputs {
-    /// The outputs of a data directory. It is made where there is none: the result of a job that a daemon elsewhere
-    /// carries out is written by this machine all the same.
+    /// Opens the record, creating the data directory if necessary. This machine writes the result even if a remote
+    /// daemon runs the job.
     pub fn open(data_dir: &Path) -> Result<Self, UserError> {
         let mut private = DirBuilder::new();
         private.recursive(true).mode(0o700);
@@ -82,7 +85,7 @@ impl Outputs {
         })
     }
 
-    /// The same for a process that was given this configuration, if any: its jobs are remembered with it.
+    /// Sets this process's configuration file, which is recorded with its jobs.
     #[must_use]
     pub fn configured(self, file: Option<&Path>) -> Self {
         Self {
@@ -91,18 +94,18 @@ impl Outputs {
         }
     }
 
-    /// The data directory, without symbolic links.
+    /// Returns the canonical path of the data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
-    /// Where a new job writes: to the folder that was named, else to the first one of its name that nothing else needs.
+    /// Returns the target of a new job: `out`, or else the first free directory named after the job.
     pub fn of_new(&self, asked: (&JobSpec, &Bundle), out: Option<PathBuf>) -> Result<Target, UserError> {
         let (spec, bundle) = asked;
         Ok(self.read()?.of_new(spec, bundle, out))
     }
 
-    /// Where a job writes that goes on: to the folder that was named now, else to that in which it began.
+    /// Returns the target of a resumed job: `out`, or else the directory in which it started.
     pub fn of_known(
         &self,
         job_id: JobId,
@@ -113,18 +116,18 @@ impl Outputs {
         Ok(self.read()?.of_known(job_id, spec, bundle, out))
     }
 
-    /// Files in a folder that are as a job has written them.
+    /// Returns the files in `folder` that a job wrote and that are unmodified.
     pub fn earlier(&self, folder: &Path) -> Result<Vec<PathBuf>, UserError> {
         Ok(self.read()?.earlier(folder))
     }
 
-    /// Refuses a target in which a file stands that the result would have to replace and must not.
+    /// Fails if the result would overwrite a file that must be preserved.
     pub fn check(&self, target: &Target) -> Result<(), UserError> {
         self.read()?.check(target)
     }
 
-    /// Remembers the folder of a target, to which a job is about to write. It exists already. Answers where the job
-    /// writes: where another one has taken a folder since it was chosen by its name, that is the next one.
+    /// Records the target's directory, which must exist, before a job writes to it. Returns the final target: if
+    /// another job has taken a default directory since it was chosen, the next free one is used.
     pub async fn remember(&self, mut target: Target, job: Option<JobId>) -> Result<Target, Failure> {
         self.change(|record| {
             if job.is_some() {
@@ -136,13 +139,13 @@ impl Outputs {
         .await
     }
 
-    /// Sees that these files replace nothing that must stay, and remembers them as written, before they are: a process
-    /// may be killed in between, and what it has written is no document either way.
+    /// Checks that these files overwrite nothing that must be preserved, and records them as written. Call this before
+    /// writing them, so that they are not mistaken for documents if the process is killed in between.
     pub async fn announce(&self, target: &Target, files: &[ResultFile]) -> Result<(), Failure> {
         self.announce_contents(target, &export::contents(files)).await
     }
 
-    /// The same for files that are known by their hashes.
+    /// Like [`Self::announce`], but takes the files' hashes.
     pub(crate) async fn announce_contents(
         &self,
         target: &Target,
@@ -160,35 +163,35 @@ impl Outputs {
         })
     }
 
-    /// Changes the record while no other process does.
+    /// Modifies the record under an exclusive lock.
     async fn change<T>(
         &self,
         change: impl FnOnce(&mut Record) -> Result<T, UserError>,
     ) -> Result<T, Failure> {
         let failed = |error: io::Error| unwritable(&self.data_dir, &error);
-        // The directory itself is locked: a file for that would be one more to explain.
+        // Lock the directory itself, which avoids a separate lock file.
         let lock = File::open(&self.data_dir).map_err(failed)?;
         lock.lock().map_err(failed)?;
         let mut record = self.read()?;
         let answer = change(&mut record)?;
         let bytes = record::encode(&record.folders, &self.data_dir);
         whole(&self.data_dir.join(record::NAME), &bytes).await?;
-        // A program that is being started holds a copy of the open directory for a moment, and the lock with it.
+        // Unlock explicitly: a child process that is being spawned briefly shares the descriptor, and with it the lock.
         lock.unlock().map_err(failed)?;
         Ok(answer)
     }
 }
 
-/// The record as it stood when it was read.
+/// A snapshot of the record of output directories.
 struct Record {
     data_dir: PathBuf,
     folders: VecDeque<Folder>,
-    /// The configuration of the process that has read it.
+    /// The configuration file of the process that read the record.
     config: Option<PathBuf>,
 }
 
 impl Record {
-    /// Where a new job writes: to the folder that was named, else to the first one of its name that nothing else needs.
+    /// Returns the target of a new job: `out`, or else the first free directory named after the job.
     fn of_new(&self, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> Target {
         let mut target = Target {
             folder: PathBuf::new(),
@@ -203,13 +206,13 @@ impl Record {
         target
     }
 
-    /// Where a job writes that goes on: to the folder that was named now, else to that in which it began.
+    /// Returns the target of a resumed job: `out`, or else the directory in which it started.
     fn of_known(&self, job_id: JobId, spec: &JobSpec, bundle: &Bundle, out: Option<PathBuf>) -> Target {
         let begun = self.folders.iter().rev().find_map(|folder| {
             let (_, question) = folder.jobs.iter().find(|(job, _)| *job == job_id)?;
             Some((folder, *question))
         });
-        // What a job asks that no record names is like nothing else, so it replaces nothing.
+        // A job that is not in the record gets a unique hash, so it replaces nothing.
         let question = begun.map_or_else(|| Digest::of(job_id.as_bytes()), |(_, question)| question);
         let mut target = Target {
             folder: PathBuf::new(),
@@ -226,19 +229,19 @@ impl Record {
         target
     }
 
-    /// Files in a folder that are as a job has written them.
+    /// Returns the files in `folder` that a job wrote and that are unmodified.
     fn earlier(&self, folder: &Path) -> Vec<PathBuf> {
         let files = self.entry(folder).into_iter().flat_map(written);
         files.map(|file| from_here(&file)).collect()
     }
 
-    /// Refuses a target in which a file stands that the result would have to replace and must not.
+    /// Fails if the result would overwrite a file that must be preserved.
     fn check(&self, target: &Target) -> Result<(), UserError> {
         let mut names = target.names.iter();
         names.try_for_each(|name| self.check_file(target, name))
     }
 
-    /// Moves a target on whose folder was chosen by a name and belongs to another job by now.
+    /// Moves a target to a free directory if another job has since taken its default one.
     fn give_way(&self, target: &mut Target) -> Result<(), UserError> {
         let chosen = target.chosen_for.clone();
         if let Some(name) = chosen.filter(|_| self.is_of_others(&target.folder, target)) {
@@ -248,7 +251,7 @@ impl Record {
         Ok(())
     }
 
-    /// Takes in a folder to which a job is about to write. It exists already.
+    /// Records the target's directory, which must exist, before a job writes to it.
     fn remember(&mut self, target: &Target, job: Option<JobId>) -> Result<(), UserError> {
         let failed = |error: io::Error| unwritable(&self.data_dir, &error);
         let path = target.folder.canonicalize().map_err(failed)?;
@@ -264,7 +267,7 @@ impl Record {
             let mut config = self.config.clone();
             for folder in self.folders.iter_mut().chain([&mut entry]) {
                 folder.jobs.retain(|(known, _)| *known != job);
-                // A process that was given none may do without the one that the job began with.
+                // If this process was given no configuration, keep the one recorded for the job.
                 let known = folder.configs.iter().position(|(known, _)| *known == job);
                 let known = known.and_then(|position| folder.configs.remove(position));
                 config = config.or(known.map(|(_, config)| config));
@@ -281,11 +284,11 @@ impl Record {
         Ok(())
     }
 
-    /// Takes in files that are about to be written, where they replace nothing that must stay.
+    /// Records files that are about to be written. Fails if they would overwrite a file that must be preserved.
     fn announce(&mut self, target: &Target, files: &[(String, Digest)]) -> Result<(), UserError> {
         let contents: Vec<Digest> = files.iter().map(|(_, content)| *content).collect();
         for (name, content) in files {
-            // Nothing is lost where the same stands there already.
+            // Overwriting a file with identical content loses nothing.
             let is_there =
                 record::content(&target.folder.join(name)).is_ok_and(|there| there == Some(*content));
             if !is_there {
@@ -310,7 +313,8 @@ impl Record {
         Ok(())
     }
 
-    /// What a job of this data directory asks, as no job of another one does.
+    /// Hashes a job's goal and inputs with this data directory's path, so that no job of another data directory has the
+    /// same hash.
     fn asked(&self, spec: &JobSpec, bundle: &Bundle) -> Digest {
         let here = self.data_dir.as_os_str().as_encoded_bytes();
         Digest::of_parts([question(spec, bundle, |path| path).as_bytes().as_slice(), here])
@@ -321,13 +325,13 @@ impl Record {
         self.folders.iter().find(|known| known.path == path)
     }
 
-    /// Whether a job writes to a folder that asks something else.
+    /// Whether a job with a different goal or inputs writes to `folder`.
     fn is_of_others(&self, folder: &Path, wanted: &Target) -> bool {
         let known = self.entry(folder);
         known.is_some_and(|known| known.jobs.iter().any(|(_, other)| *other != wanted.question))
     }
 
-    /// The first folder of this name, `NAME`, `NAME-2` and so on, in which nothing stands or belongs to others.
+    /// Returns the first of `NAME`, `NAME-2` and so on that has no conflicting files and is not taken by another job.
     fn free_folder(&self, name: &str, wanted: &Target) -> PathBuf {
         let is_free = |folder: &PathBuf| {
             let target = Target {
@@ -337,13 +341,13 @@ impl Record {
             !self.is_of_others(folder, wanted) && self.check(&target).is_ok()
         };
         let mut folders = (1..=FOLDERS_MAX).map(|number| results::default_folder(name, number));
-        // Where none is free, the first one says why.
+        // If none is free, return the first one, whose check then reports the reason.
         folders
             .find(is_free)
             .unwrap_or_else(|| results::default_folder(name, 1))
     }
 
-    /// Refuses to replace a file that is neither a result of the same question nor empty.
+    /// Fails if the file exists and is neither empty nor a result of the same question.
     fn check_file(&self, target: &Target, name: &str) -> Result<(), UserError> {
         let path = target.folder.join(name);
         let refused = |why: &str| {
@@ -360,7 +364,8 @@ impl Record {
         match written {
             Some((_, question)) if question.is_none_or(|of| of == target.question) => Ok(()),
             Some(_) => refused("it is the result of another job"),
-            // The data directory that knew of it is gone; what stands there shows whose it is.
+            // The data directory that recorded the file is gone, so rely on the report or brief in the output
+            // directory.
             None if report::vouches(&target.folder, name, content, target.asked) => Ok(()),
             None if results::BRIEF_NAMES.contains(&name) && target.is_answered() => Ok(()),
             None => refused("it was not written by a job in this data directory, or has been modified since"),
@@ -368,8 +373,9 @@ impl Record {
     }
 }
 
-/// Jobs ask the same where goal and inputs are the same. Where inputs count as they are seen from the data directory, a
-/// folder that moves with it stays what it was. Another author's bundle may do anything, and by its params alone.
+/// Hashes a job's goal and inputs, which together identify its question. `seen` maps each path: relative to the data
+/// directory, an input that moves with it keeps its hash. For any bundle but the built-in one, its name and the
+/// parameters are included, because they alone may determine what the job does.
 fn question(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> PathBuf) -> Digest {
     let mut parts = vec![spec.goal.clone().into_bytes()];
     for input in &spec.inputs {
@@ -391,11 +397,11 @@ fn question(spec: &JobSpec, bundle: &Bundle, seen: impl Fn(PathBuf) -> PathBuf) 
 }
 
 impl Target {
-    /// Whether an unchanged brief stands there that answers the same question, from files that the inputs have too.
+    /// Whether the directory has an unmodified brief with the same goal, all of whose cited files are among the inputs.
     fn is_answered(&self) -> bool {
         let brief = results::unchanged_brief(&self.folder).filter(|brief| brief.question == self.goal);
         let is_input = |path: &str| {
-            // With several inputs a path begins with the name of its input.
+            // With several inputs, a path starts with the name of its input.
             let below = path.split_once('/').map_or(path, |(_, below)| below);
             let mut inputs = self.inputs.iter();
             inputs

@@ -1,8 +1,8 @@
-//! One job from its first frame to its summary, carried out by a node of this process or by a daemon.
+//! Runs one job from its first frame to its summary, on an in-process node or on a daemon.
 //!
-//! The session feeds the view, writes the result, and turns signals into an orderly stop. With a node of its own the
-//! first one pauses the job durably and says how to go on, and the second one ends the process at once; both are safe:
-//! what was acknowledged is on the disk in either case. A job of a daemon goes on without its watcher.
+//! The session feeds the view, writes the result and turns signals into a graceful stop. With an in-process node, the
+//! first signal pauses the job durably and prints how to resume it, and the second kills the process. Both are safe,
+//! because everything that was acknowledged is on disk. A daemon's job keeps running without its watcher.
 
 mod approving;
 mod compensating;
@@ -52,7 +52,7 @@ use crate::view::summary::{ResultSummary, standing};
 use crate::view::{Audience, View};
 use crate::{boot, bundles, job_policy, notices};
 
-/// A job under way with its view.
+/// A command's run of one job, with its progress view.
 pub struct Session<'a> {
     place: Workplace,
     view: View,
@@ -64,9 +64,9 @@ pub struct Session<'a> {
     pub(crate) is_strict: bool,
     /// Whether a table's expected values become verdicts.
     pub(crate) teaches: bool,
-    /// Why `--teach` failed, which is reported after the result has been written.
+    /// The error of `--teach`, which is reported after the result has been written.
     teaching_problem: Option<UserError>,
-    /// The lessons of the job that has stopped, with the summary's line about them.
+    /// The lessons of the job once it has stopped, with their line in the summary.
     lessons: Option<(JobLessons, String)>,
     approver: Approver,
     /// The policy file of this process's node, if any.
@@ -74,37 +74,37 @@ pub struct Session<'a> {
     _metrics: Option<MetricsServer>,
 }
 
-/// How a person has a job go on.
+/// The input with which a job is resumed.
 pub(crate) enum Continuation {
-    /// As it stands, with more budget, or with work that is done anew.
+    /// A plain resumption, optionally with a larger budget or with invalidated work.
     Resume(Resumption),
-    /// With the answer to the question of a task.
+    /// The answer to a task's question.
     Answer(TaskId, String),
-    /// With an approval, a denial or a resolution.
+    /// An approval, denial or resolution of a call.
     Call(CallAnswer),
-    /// With many of those.
     Calls(Vec<CallAnswer>),
 }
 
 impl Continuation {
-    /// Whether work is done anew, so that the job may have ended.
+    /// Whether this invalidates work, which is possible even after the job has ended.
     const fn mends(&self) -> bool {
         matches!(self, Self::Resume(Resumption { invalid: Some(_), .. }))
     }
 }
 
-/// A run that has begun: the job, and where its result goes.
+/// A run that has started, and the destination of its result.
 struct Begun {
     job_id: JobId,
-    /// The first frame that is shown.
+    /// The first frame to show.
     from_seq: u64,
     target: Target,
     _folder: ResultFolder,
 }
 
 impl<'a> Session<'a> {
-    /// Finds the daemon, or else opens the data directory, starts a node, and serves metrics where that is wanted.
-    /// `configure` returns the node's configuration and may reject the job, before the directory is touched; a daemon needs neither.
+    /// Connects to the daemon, or else starts an in-process node, which serves metrics if so configured. For an
+    /// in-process node only, `configure` returns the configuration and may reject the job before the data directory is
+    /// touched.
     pub(crate) async fn open(
         setting: &Setting,
         audience: Audience,
@@ -142,12 +142,12 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// What a person may try where nothing is found.
+    /// Sets a suggestion to print if the job finds nothing.
     pub const fn hint(&mut self, text: &'static str) {
         self.hint = Some(text);
     }
 
-    /// Says who serves the metrics that were asked for, where this process has none of the job.
+    /// If a daemon runs the job, prints a notice that the daemon serves the requested metrics.
     pub fn account_for_metrics(&self) {
         if self.place.node().is_none() {
             self.view
@@ -155,7 +155,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Carries a new job out to its end and answers with the exit code.
+    /// Runs a new job to its end and returns the exit code.
     pub async fn run(mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<u8, Failure> {
         match self.begin(spec, out).await {
             Ok(begun) => Box::pin(self.follow(begun)).await,
@@ -205,7 +205,7 @@ impl<'a> Session<'a> {
         shown.and_then(|()| verdict(&row))
     }
 
-    /// Submits a job whose result can be written.
+    /// Checks that the result can be written, and submits the job.
     async fn begin(&mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<Begun, Failure> {
         let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
         let (target, folder) = self.prepare((&spec, &bundle), out).await?;
@@ -215,7 +215,7 @@ impl<'a> Session<'a> {
                 .place
                 .addressed(spec, &bundle, self.outputs.data_dir())
                 .await?,
-            // The answer of a daemon may be lost on its way; asked again under this name, it starts no second job.
+            // A daemon's response can be lost. With an idempotency key, a retry does not start a second job.
             key: match self.place.node() {
                 Some(_) => None,
                 None => Some(format!("{:032x}", boot::random())),
@@ -225,7 +225,7 @@ impl<'a> Session<'a> {
             .await
     }
 
-    /// Makes the folder for the result of a new job.
+    /// Creates the output directory of a new job.
     async fn prepare(
         &self,
         job: (&JobSpec, &Bundle),
@@ -248,7 +248,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Runs a fork and returns the exit code. `comparison` is set once it has stopped, however that was.
+    /// Runs a fork and returns the exit code. `comparison` is set once the fork has stopped, whatever its status.
     pub(crate) async fn fork(
         mut self,
         parent: JobId,
@@ -276,7 +276,7 @@ impl<'a> Session<'a> {
         self.conclude(&row, &begun.target).await
     }
 
-    /// Goes on with a job and answers with the exit code.
+    /// Resumes a job and returns the exit code.
     pub(crate) async fn resume(
         mut self,
         job_id: JobId,
@@ -330,7 +330,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Submits an answer to a call, and reports what it did.
+    /// Submits an answer to a call, and prints the outcome.
     async fn answer(&mut self, answer: &CallAnswer) -> Result<(), UserError> {
         let answered = answer.submit(&*self.place.control).await?;
         self.approver.skip(&answered.row);
@@ -375,7 +375,7 @@ impl<'a> Session<'a> {
         Ok(self.place.jobs.show(job_id).await?.row)
     }
 
-    /// What was asked for, as the job's first frame keeps it.
+    /// Returns the job's spec from its first frame.
     async fn spec(&self, job_id: JobId) -> Result<Arc<JobSpec>, Failure> {
         let spec = self.place.jobs.spec(job_id).await?;
         let lost = || {
@@ -387,7 +387,7 @@ impl<'a> Session<'a> {
         Ok(spec.ok_or_else(lost)?)
     }
 
-    /// The bundle that works on a job which has begun.
+    /// Returns the bundle of a job that has started.
     async fn bundle(&self, job_id: JobId, spec: &JobSpec) -> Result<Bundle, Failure> {
         let kept = match &spec.bundle {
             Some(BundleRef::Kept { address, .. }) => self.place.jobs.body(job_id, *address).await.ok(),
@@ -400,7 +400,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// The result of a job and the files that say so.
+    /// Returns a job's output and the result files made from it, or `None` if it has no output.
     async fn files(&self, row: &JobRow, target: &Target) -> Result<Option<(Blob, Vec<ResultFile>)>, Failure> {
         let Some(digest) = row.output else {
             return Ok(None);
@@ -431,11 +431,12 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Follows a job until it stops, and returns its row; `None` if a signal ended the watching and the job continues.
+    /// Follows a job until it stops, and returns its row. Returns `None` if a signal ended the watch while the job
+    /// keeps running.
     async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, Failure> {
         let end = self.attend(job_id, from_seq).await;
         let mut taught = None;
-        // The knowledge stops with the node.
+        // Use the knowledge actor now, because it stops with the node.
         if let Ok(Some(JobEnd {
             problem: None,
             status,
@@ -486,7 +487,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Shows what happens until the run ends; `None` where a signal has ended the watching and the job goes on.
+    /// Shows progress until the run ends. Returns `None` if a signal ended the watch while the job keeps running.
     async fn watch(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobEnd>, Failure> {
         let updates = self.place.jobs.watch(job_id, from_seq).await?;
         let resume = self.call.command(&format!("job resume {job_id}"));
@@ -497,7 +498,7 @@ impl<'a> Session<'a> {
         watching::until_end(&mut self.view, &mut *self.console, updates, stop).await
     }
 
-    /// Whether a job has ended well and its process could not say so any more.
+    /// Whether a job succeeded but its process exited before it wrote the result.
     async fn has_unwritten_result(&self, row: &JobRow, target: &Target) -> Result<bool, Failure> {
         if row.status != JobStatus::Succeeded {
             return Ok(false);
@@ -511,7 +512,7 @@ impl<'a> Session<'a> {
         Ok(files.is_some_and(|(_, files)| !results::holds(&target.folder, &files)))
     }
 
-    /// Writes the result of a job that runs no more, tells of it, and answers with the exit code.
+    /// Writes the result of a stopped job, prints its summary and returns the exit code.
     async fn conclude(mut self, row: &JobRow, target: &Target) -> Result<u8, Failure> {
         let result = self.export(row, target).await;
         let (result, export_failure) = match result {
@@ -522,7 +523,7 @@ impl<'a> Session<'a> {
         summary.curve = watching::curve(&*self.place.jobs, row).await;
         (summary.lessons, summary.lessons_line) = self.lessons.take().unzip();
         if summary.result.is_none() {
-            // What cannot be told of an earlier result takes nothing from this one.
+            // A failure to list earlier results must not affect this one.
             summary.earlier = self.outputs.earlier(&target.folder).unwrap_or_default();
         }
         let mut skipped = summary.result.iter().flat_map(|result| &result.skipped);
@@ -558,13 +559,13 @@ impl<'a> Session<'a> {
             return Err(UserError::new(&codes::JOB_HAS_FAILURES, message).into());
         }
         match self.view.lost().map_or(shown, Err) {
-            // The job is done; a reader that left early changes nothing about how it ended.
+            // The job is done, and a closed pipe does not change its outcome.
             Ok(()) | Err(Failure::ReaderGone) => Ok(exit),
             Err(failure) => Err(failure),
         }
     }
 
-    /// What may be tried where a brief says nothing.
+    /// Returns suggestions for when a brief finds nothing.
     fn hints(&self) -> Vec<&'static str> {
         let title = self.view.progress().title();
         let is_builtin = title.is_some_and(|title| title.model == ModelName::default().to_string());
@@ -576,7 +577,7 @@ impl<'a> Session<'a> {
             .collect()
     }
 
-    /// Returns the input files that the job's listing left out.
+    /// Returns the input files that the job's listing skipped.
     async fn skipped(&self, job_id: JobId) -> Result<Vec<Skipped>, Failure> {
         let Some(digest) = self.view.progress().listing() else {
             return Ok(Vec::new());
@@ -586,7 +587,7 @@ impl<'a> Session<'a> {
         Ok(listing.skipped)
     }
 
-    /// Writes the result to its folder, where there is one.
+    /// Writes the job's result, if it has one, to the output directory.
     async fn export(&mut self, row: &JobRow, target: &Target) -> Result<Option<ResultSummary>, Failure> {
         let spec = self.spec(row.job_id).await?;
         if let Some(table) = TableOutput::of(&*self.place.jobs, row, &spec, target).await? {
@@ -610,7 +611,7 @@ impl<'a> Session<'a> {
             let skipped = self.skipped(row.job_id).await?;
             return Ok(Some(ResultSummary::other(written, skipped, row.status)));
         };
-        // The texts first: a folder that holds the brief counts as complete.
+        // Write the texts first, because a directory that contains the brief counts as complete.
         let texts = texts::write(&*self.place.jobs, row.job_id, &brief, &target.folder).await?;
         let mut written = export::write(&target.folder, &files).await?;
         written.extend(texts);
@@ -620,7 +621,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Serves the metrics of this process, where that is wanted.
+/// Serves this process's metrics if an address is configured.
 fn serve_metrics(setting: &Setting, view: &View) -> Result<Option<MetricsServer>, UserError> {
     let Some(address) = setting.config.telemetry.metrics_socket()? else {
         return Ok(None);
@@ -632,7 +633,7 @@ fn serve_metrics(setting: &Setting, view: &View) -> Result<Option<MetricsServer>
     Ok(Some(server))
 }
 
-/// Why nothing can be done with a job any more.
+/// Returns the error for a command on a job that has already ended.
 pub(crate) fn has_ended(row: &JobRow) -> UserError {
     let how = match row.status {
         JobStatus::Cancelled => "was cancelled",
@@ -651,7 +652,7 @@ pub(crate) fn has_ended(row: &JobRow) -> UserError {
     )
 }
 
-/// The exit code of a job that ended well, else the line that says why it did not.
+/// Returns exit code 0 if the job succeeded, or else the error that explains its status.
 fn verdict(row: &JobRow) -> Result<u8, Failure> {
     let Some(code) = row.code() else {
         return Ok(0);

@@ -1,4 +1,4 @@
-//! What every command works with.
+//! The context that all commands share.
 
 use std::path::PathBuf;
 
@@ -13,28 +13,27 @@ use crate::job_policy;
 use crate::reload::Startup;
 use crate::telemetry::Log;
 
-/// What every command stands on.
+/// A command's configuration, global options and logging.
 pub(crate) struct Setting {
-    /// The configuration, with the flags above it.
+    /// The configuration, with the overrides applied.
     pub(crate) config: Config,
-    /// The address of the daemon that was named, if one was.
+    /// The address of the daemon, if one was specified.
     pub(crate) server: Option<String>,
-    /// Where a terminal's bars are drawn; the log goes around them.
+    /// The terminal's progress bars, which are suspended while a log line is written.
     pub(crate) bars: MultiProgress,
-    /// How a printed command is called.
+    /// The invocation to use in suggested commands.
     pub(crate) call: Call,
-    /// The file that the configuration was read from, where one was named.
     pub(crate) config_file: Option<PathBuf>,
-    /// What goes above that file.
     pub(crate) overrides: Overrides,
-    /// Whether `--policy` was on the command line.
+    /// Whether `--policy` was given on the command line.
     pub(crate) has_typed_policy: bool,
-    /// What is logged.
+    /// The handle for changing the log filter.
     pub(crate) log: Log,
 }
 
 impl Setting {
-    /// Returns the configuration for continuing a job in this process. If it names no policy, the job's own applies.
+    /// Returns the configuration for resuming a job in this process. If it names no policy, the job's recorded policy
+    /// applies.
     pub(crate) fn config_for(&self, job_id: JobId) -> Result<Config, UserError> {
         let recorded = job_policy::recorded(&self.config.data.dir, job_id)?;
         if recorded.is_none() || self.config.policy.file.is_some() {
@@ -47,7 +46,7 @@ impl Setting {
         Config::load(self.config_file.as_deref(), overrides)
     }
 
-    /// Fails if `--policy` was typed, for a command whose job a daemon runs.
+    /// Fails if `--policy` was given. For commands whose job runs on a daemon.
     pub(crate) fn reject_typed_policy(&self) -> Result<(), UserError> {
         if !self.has_typed_policy {
             return Ok(());
@@ -57,7 +56,7 @@ impl Setting {
         Err(UserError::new(&codes::USAGE, message))
     }
 
-    /// Returns the part that a daemon starts with.
+    /// Returns the settings that a daemon starts with.
     pub(crate) fn startup(&self) -> Startup {
         Startup {
             config: self.config.clone(),

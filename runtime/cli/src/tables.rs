@@ -1,8 +1,8 @@
-//! Tables for the terminal.
+//! Plain-text tables for terminal output.
 
 use comfy_table::{ContentArrangement, Table, presets};
 
-/// An empty table with a head, without frames, so that it can be cut with the usual tools.
+/// Creates an empty table with a header. It has no borders, so that tools such as `cut` can process it.
 pub(crate) fn table<'a>(head: impl IntoIterator<Item = &'a str>) -> Table {
     let mut table = Table::new();
     table
@@ -15,7 +15,7 @@ pub(crate) fn table<'a>(head: impl IntoIterator<Item = &'a str>) -> Table {
     table
 }
 
-/// A table as lines without white space at their ends.
+/// Renders a table without trailing whitespace.
 pub(crate) fn rows(table: &Table) -> String {
     table
         .lines()

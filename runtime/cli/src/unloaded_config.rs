@@ -1,6 +1,6 @@
-//! Points to an `anthill.toml` in the current directory in the errors that loading it would have prevented.
+//! Adds a hint about `anthill.toml` in the current directory to errors that loading it might have prevented.
 //!
-//! The file is never loaded implicitly: a stranger's file could send an API key to the stranger's `base_url`.
+//! The file is never loaded implicitly, because an untrusted file could send an API key to its own `base_url`.
 
 use std::path::Path;
 
@@ -39,7 +39,7 @@ static PREVENTED: [(&str, &[&Code]); 2] = [
     ),
 ];
 
-/// Adds the hint to the error of a command that was given no configuration, if the file has a table that bears on it.
+/// Adds the hint to the error of a command that was given no configuration, if the file has a relevant table.
 pub(crate) fn named_in(mut problem: UserError) -> UserError {
     let path = Path::new(FILE);
     let table = PREVENTED.iter().find(|(_, codes)| codes.contains(&problem.code));

@@ -1,9 +1,8 @@
-//! What a person sees while a job runs.
+//! The progress display of a running job.
 //!
-//! [`Progress`] folds the journal's frames, without I/O, into counts and into notes worth a line. What is made of them
-//! depends on who watches: bars on a terminal, lines where the output is piped, JSON objects for programs, nothing
-//! where quiet is asked for. The view is fed by the same frames that a resumed process would read, so it can be behind
-//! but never wrong.
+//! [`Progress`] folds the journal's frames, without I/O, into counts and notes. Their presentation depends on the
+//! audience: bars on a terminal, lines in a pipe, JSON objects for programs, and nothing in quiet mode. The view
+//! consumes the same frames that a resumed process would read, so it can lag but is never wrong.
 
 pub(crate) mod actor_tree;
 pub mod call;
@@ -32,21 +31,21 @@ use crate::console::{Console, Failure};
 use crate::view::live::Live;
 use crate::view::progress::Progress;
 
-/// Who watches.
+/// The consumer of the output, which determines its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
-    /// A person at a terminal.
+    /// Progress bars, for a person at a terminal.
     Terminal,
-    /// A person who reads it later, or `grep`.
+    /// Plain lines, for a log file or `grep`.
     Pipe,
-    /// A program.
+    /// JSON objects.
     Program,
-    /// None: nothing is shown.
+    /// Quiet mode: nothing is shown.
     None,
 }
 
 impl Audience {
-    /// Who watches this process.
+    /// Determines the audience from the output mode and from whether the streams are terminals.
     pub fn of(console: &Console, quiet: bool) -> Self {
         if console.is_json() {
             Self::Program
@@ -60,7 +59,7 @@ impl Audience {
     }
 }
 
-/// The view of one job.
+/// The progress display of one job.
 pub struct View {
     audience: Audience,
     progress: Progress,
@@ -70,7 +69,7 @@ pub struct View {
 }
 
 impl View {
-    /// Begins to watch; `bars` is where a terminal's bars are drawn.
+    /// Creates a view. On a terminal, it draws its progress bars in `bars`.
     pub fn new(audience: Audience, bars: MultiProgress) -> Self {
         let live = (audience == Audience::Terminal).then(|| Live::new(bars.clone()));
         Self {
@@ -82,19 +81,18 @@ impl View {
         }
     }
 
-    /// What is known so far.
     pub const fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Says what is done before there is a first frame, such as a long list of files.
+    /// Shows a status message until the first frame arrives, for example while files are listed.
     pub fn prelude(&self, text: &'static str) {
         if let Some(live) = &self.live {
             live.prelude(text);
         }
     }
 
-    /// Takes in a frame from before this run, without a word.
+    /// Applies a frame from before this run, without printing it.
     pub fn past(&mut self, frame: &Frame) {
         if frame.seq > self.progress.last_seq() {
             let notes = self.progress.apply(frame);
@@ -104,8 +102,8 @@ impl View {
         }
     }
 
-    /// Shows a frame. A frame that was shown before is left out. Nothing is said once the output stream has failed: the
-    /// job goes on without an audience.
+    /// Shows a frame, unless it was already shown. Once the output stream has failed, nothing more is printed, and the
+    /// job keeps running.
     pub fn frame(&mut self, frame: &Frame, console: &mut Console) -> Result<(), Failure> {
         if frame.seq <= self.progress.last_seq() {
             return Ok(());
@@ -132,25 +130,25 @@ impl View {
         }
     }
 
-    /// Why nothing was said any more, where the output stream has failed.
+    /// Returns the error of the output stream, if it has failed.
     pub fn lost(self) -> Option<Failure> {
         self.lost
     }
 
-    /// Shows that an answer is being written, or that its provider is asked again.
+    /// Shows that a model's response is streaming, or that its request is being retried.
     pub fn delta(&mut self, task_id: TaskId, delta: &ModelDelta) {
         if let Some(live) = &mut self.live {
             live.delta(&self.progress, task_id, delta);
         }
     }
 
-    /// Says something about the program itself, above the bars where there are some.
+    /// Prints a status message on standard error, above the bars if there are any.
     pub fn say(&self, text: &str) {
         match &self.live {
             Some(live) => live.say(text),
             None if self.audience == Audience::None => {}
             None => {
-                // A closed error stream takes nothing from the job.
+                // A closed standard error must not affect the job.
                 let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{text}\n"));
             }
         }
@@ -165,7 +163,7 @@ impl View {
         }
     }
 
-    /// Takes the bars away.
+    /// Removes the progress bars.
     pub fn close(&mut self) {
         if let Some(live) = self.live.take() {
             live.close();

@@ -1,15 +1,15 @@
-//! Writes files that people name.
+//! Writes to paths that the user specifies.
 //!
-//! What stands at the target decides how. A device, a pipe, a socket or a descriptor of the process (`/dev/stdout`) is
-//! written *through*: it is opened and gets the bytes. A regular file is replaced *whole*: a draft beside it is written,
-//! synced and renamed, so that neither a crash nor a full disk leaves half a file under the name that readers open. A
-//! link is followed to what it leads to and stays; one that leads nowhere yet makes its target. A replaced file keeps its
-//! mode and, as far as the system permits, its owner and group. A file that may not be written is not replaced either,
-//! although its folder would permit it.
+//! The method depends on the kind of target. A device, pipe, socket or descriptor of the process (`/dev/stdout`) is
+//! opened and written directly. A regular file is replaced atomically: a temporary file next to it is written, synced
+//! and renamed, so that neither a crash nor a full disk leaves a partial file under the target's name. A symbolic link
+//! is followed and preserved, and a dangling one gets its target created. A replaced file keeps its mode and, if the
+//! system permits, its owner and group. A file that is not writable is not replaced, even if its directory would allow
+//! that.
 //!
-//! Opening every target with truncation was rejected: it keeps links and modes by itself, but a full disk then costs the
-//! old content as well. The draft has a hidden random name, is made by no other process, and is readable by its owner
-//! alone until it gets the mode of the target.
+//! Truncating the target is not used: it would preserve links and modes automatically, but a full disk would also
+//! destroy the old content. The temporary file has a hidden random name, is created exclusively, and is readable only
+//! by its owner until it gets the target's mode.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -32,47 +32,43 @@ use crate::console::{self, Failure};
 use crate::notices;
 use crate::signals::Signals;
 
-/// The name of the standard output stream where a file may be named.
+/// The file name that means standard output.
 const STANDARD_OUTPUT: &str = "-";
 
-/// Most links from a name to what it names; the kernel follows as many.
+/// The maximum number of symbolic links to follow, which matches the kernel's limit.
 const LINKS_MAX: u32 = 40;
 
-/// How often a pipe is asked whether it has a reader by now.
+/// The interval between checks for a pipe's reader.
 const READER_ASKED_EVERY: Duration = Duration::from_millis(50);
 
 /// The mode of a new file, before the umask.
 const NEW_MODE: u32 = 0o666;
 
-/// What stands at a target.
+/// The kind of object that a target path resolves to.
 #[derive(Debug)]
 enum Place {
-    /// The standard output stream.
     Output,
-    /// The standard error stream.
     Errors,
-    /// A regular file with what is known of it, or nothing yet.
+    /// A regular file with its metadata, or a path that does not exist yet.
     File(PathBuf, Option<Metadata>),
-    /// A regular file that another descriptor of a process holds open.
+    /// A regular file that is named by a process's open descriptor.
     Opened(PathBuf),
-    /// A device.
     Device(PathBuf),
-    /// A pipe with a name, or one that a descriptor holds.
+    /// A named pipe, or a pipe that is named by a descriptor.
     Pipe(PathBuf),
-    /// A socket.
     Socket(PathBuf),
 }
 
-/// Where the bytes went.
+/// The destination of a completed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
-    /// To the standard output stream, where nothing else may follow.
+    /// Standard output, to which nothing else may then be written.
     ToOutput,
-    /// Elsewhere.
+    /// Any other target.
     ToFile,
 }
 
-/// Writes the bytes to the target; `-` is the standard output stream.
+/// Writes `bytes` to `target`, atomically if it is a regular file. `-` means standard output.
 pub async fn whole(target: &Path, bytes: &[u8]) -> Result<Written, Failure> {
     let told = |error: &io::Error| refused(target, error);
     match place(target).map_err(|error| told(&error))? {
@@ -95,7 +91,7 @@ pub async fn whole(target: &Path, bytes: &[u8]) -> Result<Written, Failure> {
     Ok(Written::ToFile)
 }
 
-/// Like [`whole`], with the content of a file that may not fit in memory.
+/// Like [`whole`], but copies from a file that may not fit in memory.
 pub(crate) async fn copy(target: &Path, mut content: File) -> Result<(), Failure> {
     let failed = |error| full(target, &error);
     io::Seek::rewind(&mut content).map_err(failed)?;
@@ -107,7 +103,7 @@ pub(crate) async fn copy(target: &Path, mut content: File) -> Result<(), Failure
     whole(target, &bytes).await.map(drop)
 }
 
-/// Follows links to what stands at a target.
+/// Resolves a target, following symbolic links.
 fn place(target: &Path) -> io::Result<Place> {
     if target.as_os_str() == STANDARD_OUTPUT {
         return Ok(Place::Output);
@@ -116,7 +112,7 @@ fn place(target: &Path) -> io::Result<Place> {
         return Err(io::ErrorKind::IsADirectory.into());
     }
     let mut path = target.to_owned();
-    // What the last link names is still looked at.
+    // The range is inclusive, so that the last link's target is still examined.
     for _ in 0..=LINKS_MAX {
         if let Some(stream) = stream(&path) {
             return Ok(stream);
@@ -137,7 +133,7 @@ fn place(target: &Path) -> io::Result<Place> {
     Err(Errno::LOOP.into())
 }
 
-/// The standard stream that a path names by its words.
+/// Returns the standard stream that a path names literally, if any.
 fn stream(path: &Path) -> Option<Place> {
     match path.to_str()? {
         "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1" => Some(Place::Output),
@@ -146,7 +142,8 @@ fn stream(path: &Path) -> Option<Place> {
     }
 }
 
-/// Whether the path is a descriptor of a process, which Linux shows as a link that leads to more than its words.
+/// Whether the path is a process's file descriptor. Linux shows these as magic links, which cannot be resolved by their
+/// text.
 fn is_descriptor(path: &Path) -> bool {
     let folder = folder_of(path).canonicalize().unwrap_or_default();
     folder.starts_with("/proc") && folder.file_name().is_some_and(|name| name == "fd")
@@ -182,13 +179,13 @@ fn folder_of(path: &Path) -> &Path {
     }
 }
 
-/// Puts a new file in the place of the old one.
+/// Atomically replaces or creates a regular file.
 fn replace(path: &Path, old: Option<&Metadata>, mut content: impl io::Read) -> io::Result<()> {
     let folder = folder_of(path);
     let mut builder = tempfile::Builder::new();
     builder.prefix(".anthill-").suffix(".part");
     if old.is_some() {
-        // Fails where the file itself may not be written, which a new name in its folder would pass over.
+        // Check that the file itself is writable, because a rename in its directory would bypass that.
         OpenOptions::new()
             .write(true)
             .custom_flags(OFlags::NONBLOCK.bits().cast_signed())
@@ -208,20 +205,21 @@ fn replace(path: &Path, old: Option<&Metadata>, mut content: impl io::Read) -> i
     sync_folder(folder)
 }
 
-/// The error alone: with the draft's name it would speak of a file that the user does not know.
+/// Strips the temporary file's name from an error, because the user does not know that file.
 fn without_name(error: &io::Error) -> io::Error {
     let inner = std::error::Error::source(error).and_then(|inner| inner.downcast_ref::<io::Error>());
     let raw = error.raw_os_error().or(inner.and_then(io::Error::raw_os_error));
     raw.map_or_else(|| error.kind().into(), io::Error::from_raw_os_error)
 }
 
-/// Gives a draft the mode of the file that it replaces, and its owner and group where that is permitted. Where the group
-/// cannot be kept, its members get no more than everybody has.
+/// Gives the temporary file the mode of the file that it replaces, and its owner and group if permitted. If the group
+/// cannot be preserved, it gets no more permissions than others have.
 fn keep(draft: &File, old: &Metadata) -> io::Result<()> {
     let new = draft.metadata()?;
     let is_same = (new.uid(), new.gid()) == (old.uid(), old.gid());
     if !is_same && fchown(draft, Some(old.uid()), Some(old.gid())).is_err() {
-        // Only root may give a file away; a member may at least set the group, and what is left is narrowed below.
+        // Only root can change the owner, but a member of the group can set the group. If that fails too, the mode is
+        // restricted below.
         let _ = fchown(draft, None, Some(old.gid()));
     }
     let mode = if draft.metadata()?.gid() == old.gid() {
@@ -232,13 +230,13 @@ fn keep(draft: &File, old: &Metadata) -> io::Result<()> {
     draft.set_permissions(Permissions::from_mode(mode))
 }
 
-/// A mode whose group may do no more than everybody.
+/// Limits a mode's group permissions to the permissions of others.
 const fn without_group(mode: u32) -> u32 {
     (mode & 0o707) | (mode & 0o070 & ((mode & 0o007) << 3))
 }
 
-/// Makes the new name last. A folder that may be written but not read cannot be asked, and some file systems cannot
-/// say; the file is in its place either way.
+/// Makes the rename durable. A directory that is writable but not readable cannot be synced, and some file systems do
+/// not support it. Both cases are ignored, because the file has been renamed anyway.
 fn sync_folder(folder: &Path) -> io::Result<()> {
     match File::open(folder).and_then(|folder| folder.sync_all()) {
         Err(error)
@@ -253,7 +251,7 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes behind what a shell has written to the descriptor.
+/// Appends, to preserve what a shell has already written to the descriptor.
 fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     OpenOptions::new().append(true).open(path)?.write_all(bytes)
 }
@@ -267,7 +265,7 @@ fn to_device(path: &Path, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes to a pipe once it has a reader, and says so while it has none.
+/// Waits until a pipe has a reader, printing a notice once, and then writes to it.
 async fn to_pipe(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut is_told = false;
     let mut sender = loop {
@@ -291,7 +289,7 @@ async fn to_socket(path: &Path, bytes: &[u8]) -> io::Result<()> {
     stream.shutdown().await
 }
 
-/// Waits for what may never come, until a signal asks the process to stop.
+/// Awaits a write that may never finish, and fails if a signal arrives first.
 async fn interruptible(target: &Path, writing: impl Future<Output = io::Result<()>>) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     tokio::select! {
@@ -303,7 +301,7 @@ async fn interruptible(target: &Path, writing: impl Future<Output = io::Result<(
     }
 }
 
-/// An error of a regular file, whose disk may be full.
+/// Converts an error from a regular file, with a separate code for a full disk.
 fn full(target: &Path, error: &io::Error) -> UserError {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     let code = match error.kind() {
@@ -313,7 +311,7 @@ fn full(target: &Path, error: &io::Error) -> UserError {
     UserError::new(code, format!("`{}`: {error}", target.display()))
 }
 
-/// An error as it is told.
+/// Converts an I/O error into a user-facing message.
 fn refused(target: &Path, error: &io::Error) -> UserError {
     let name = target.display();
     let message = match error.kind() {

@@ -1,4 +1,4 @@
-//! The changes that forms make. Each one is a request to the API.
+//! Form actions. Each one is a request to the API.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(crate) const BULK_JOBS_MAX: usize = 1000;
 /// Number of a bulk action's requests in flight.
 const BULK_AT_ONCE: usize = 4;
 
-/// Makes the change that a path names, and returns the notice for it; `None` if the path names none.
+/// Performs the action at `path` and returns the notice to show, or `None` if there is no such action.
 pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<Option<String>, UserError> {
     let because = form.get("because");
     let scope = form.get("scope");
@@ -107,7 +107,7 @@ async fn redo(api: &Api, job_id: &str, form: &Fields) -> Result<String, UserErro
     .await
 }
 
-/// Starts a draft fork, and returns its page.
+/// Starts a draft fork, and returns the path of its page.
 pub(crate) async fn fork(api: &Api, job_id: &str, form: &Fields) -> Result<String, UserError> {
     let fields = ["at", "model", "bundle"].map(|name| (name, form.get(name).trim()));
     let body = fields.into_iter().filter(|(_, text)| !text.is_empty()).collect();
@@ -118,7 +118,7 @@ pub(crate) async fn fork(api: &Api, job_id: &str, form: &Fields) -> Result<Strin
     ))
 }
 
-/// Changes a conversation.
+/// Sends a message to a conversation, stops its turn, or deletes it.
 async fn converse(api: &Api, key: &str, verb: &str, form: &Fields) -> Result<Option<String>, UserError> {
     let path = format!("conversations/{key}");
     let (body, notice) = match verb {
@@ -167,9 +167,9 @@ async fn verdict(api: &Api, path: &str, form: &Fields) -> Result<String, UserErr
     })
 }
 
-/// Returns the request that raises the limit of a form.
+/// Returns the request body that sets the budget limit entered in a form.
 fn budget(form: &Fields) -> Value {
-    // A limit of time is a text, such as `10m`.
+    // A time limit is a string, such as `10m`.
     let limit = form
         .get("limit")
         .parse()
@@ -177,7 +177,7 @@ fn budget(form: &Fields) -> Value {
     json!({ "budget": { form.get("dimension"): limit } })
 }
 
-/// Sends a change, and returns its notice with whatever else the person should know.
+/// Posts a change, and returns its notice with any warning or approval status.
 async fn change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<String, UserError> {
     let response = api.post(path, body).await?;
     if body.get("arguments").is_some()
@@ -220,7 +220,7 @@ pub(crate) fn object(text: &str, what: &str) -> Result<Value, UserError> {
     parsed.map_err(|error| invalid(format!("invalid {what}: expected a JSON object ({error})")))
 }
 
-/// Changes exactly the jobs that the confirmation listed, and reports how many it could not.
+/// Cancels or resumes exactly the jobs that the confirmation page listed, and reports how many succeeded.
 async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
     let jobs: Result<Vec<JobId>, _> = jobs.split_whitespace().map(str::parse).collect();
     let jobs = jobs.ok().filter(|jobs| (1..=BULK_JOBS_MAX).contains(&jobs.len()));

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::site::{invalid, url};
 
-/// The API as one person may use it.
+/// An API client that is bound to one person's credential.
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) server: InProcess,
@@ -30,7 +30,7 @@ impl Api {
         }
     }
 
-    /// Returns the API for a tenant; for the credential's own if the name is empty.
+    /// Returns a client for `tenant`, or for the credential's own tenant if the name is empty.
     pub(crate) fn of_tenant(&self, tenant: &str) -> Self {
         Self {
             tenant: tenant.to_owned(),
@@ -90,7 +90,7 @@ impl Api {
         Ok(self.get::<Page<T>>(path, &[]).await?.rows)
     }
 
-    /// Makes a change, and returns the response; null if it is empty.
+    /// Posts JSON, and returns the response, or null if it is empty.
     pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Value, UserError> {
         let bytes = self
             .send(self.request(Method::POST, path), body.to_string().into())
@@ -99,7 +99,6 @@ impl Api {
     }
 }
 
-/// Parses a response.
 pub(crate) fn parse<T: Decode>(bytes: &[u8]) -> Result<T, UserError> {
     T::decode(bytes).map_err(|error| {
         UserError::new(

@@ -22,7 +22,7 @@ const FILES: [(&str, &str, &str); 3] = [
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
 ];
 
-/// A hash of all files, which is part of their addresses.
+/// A hash of all files, which is part of their URLs.
 static VERSION: LazyLock<String> =
     LazyLock::new(|| derive("assets", &FILES.map(|(.., content)| content).concat())[..12].to_owned());
 
@@ -30,7 +30,7 @@ pub(crate) fn link(name: &str) -> String {
     format!("assets/{}/{name}", *VERSION)
 }
 
-/// Returns a file. During an upgrade a node may be asked for another version, which must not be cached.
+/// Serves a file. During an upgrade a node may get a request for another version, and that response must not be cached.
 pub(crate) fn serve(version: &str, name: &str) -> Option<Response> {
     let (_, kind, content) = FILES.into_iter().find(|(known, ..)| *known == name)?;
     let cache = if version == *VERSION {

@@ -1,4 +1,4 @@
-//! The frame around every page.
+//! The layout that all pages share.
 
 use axum::response::Html;
 use maud::{DOCTYPE, Markup, html};
@@ -19,11 +19,10 @@ const SECTIONS: [(&str, &str); 8] = [
     ("fleet", "Fleet"),
 ];
 
-/// The content of a page.
 pub(crate) struct View {
     pub(crate) title: String,
     pub(crate) content: Markup,
-    /// Whether it is updated while it is open. A confirmation is not.
+    /// Whether the page updates while it is open. Confirmation pages do not.
     pub(crate) is_live: bool,
 }
 
@@ -67,7 +66,6 @@ fn brand() -> Markup {
     html! { a.brand href="./" { img src=(assets::link("icon.svg")) alt="" width="24" height="24"; "anthill" } }
 }
 
-/// Returns a page for someone who has not signed in.
 pub(crate) fn plain(site: &Site, title: &str, content: &Markup) -> Html<String> {
     document(
         site,

@@ -1,10 +1,10 @@
-//! The web console: pages rendered on the server, and a small script that keeps them current.
+//! The web console: server-rendered pages, and a small script that keeps them current.
 //!
-//! The console is a client of the HTTP API within the process. It sends every request with the credential of the person who signed
-//! in, so it has no permissions or tenant rules of its own. Templates escape every value, and the content security policy allows
-//! no inline script or style.
+//! The console is an in-process client of the HTTP API. It sends every request with the credential of the person who
+//! signed in, so it has no permissions or tenant rules of its own. Templates escape every value, and the content
+//! security policy allows no inline script or style.
 //!
-//! It may depend on `api`, `contracts` and `text`, and knows no store or actor.
+//! It may depend on `api`, `contracts` and `text`, and has no access to stores or actors.
 #![expect(
     clippy::needless_pass_by_value,
     reason = "templates take the markup that they wrap"

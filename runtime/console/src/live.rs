@@ -1,6 +1,6 @@
 //! Live updates: one stream per open page, on which the page's content is sent whenever it changes.
 //!
-//! The page is rendered again at intervals, so every page is live on any node, and each round checks the session.
+//! The page is re-rendered at intervals, so every page is live on any node, and each render checks the session.
 
 use std::convert::Infallible;
 use std::sync::LazyLock;
@@ -31,7 +31,7 @@ const STREAMS_MAX: usize = 32;
 
 static STREAMS: LazyLock<Shares> = LazyLock::new(|| Shares::new(STREAMS_MAX));
 
-/// Streams the page that the visit's query names.
+/// Streams updates of the page in the `page` query parameter.
 pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> {
     let busy = |_| UserError::new(&codes::SERVER_BUSY, "the tenant has too many live pages open");
     let permit = STREAMS
@@ -41,7 +41,7 @@ pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> 
     let server = site.api.clone();
     let site = site.clone();
     let page = visit.query.get("page").to_owned();
-    // Without a pause, the session has ended.
+    // The pause becomes `None` when the session has ended.
     let start = (site, page, String::new(), Some(Duration::ZERO), permit);
     let events = stream::unfold(start, |(site, page, last, mut pause, permit)| async move {
         loop {

@@ -1,5 +1,5 @@
-//! Renders the Markdown of models' messages. HTML, links and images are shown as their source, so a message can neither hide
-//! text, load anything, nor disguise an address.
+//! Renders the Markdown in model messages. HTML, links and images are shown as their source, so a message cannot hide
+//! text, load anything or disguise a URL.
 
 use maud::{Markup, PreEscaped, Render as _, html};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag};
@@ -9,7 +9,7 @@ use crate::widgets::{TEXT_BYTES_MAX, text};
 /// Maximum depth of nested elements.
 const DEPTH_MAX: usize = 24;
 
-/// Renders a message. JSON, and what cannot be rendered whole, is shown as plain text.
+/// Renders a message. JSON, and Markdown that cannot be rendered without loss, are shown as plain text.
 pub(crate) fn render(source: &str) -> Markup {
     let is_prose = source.len() <= TEXT_BYTES_MAX && !source.trim_start().starts_with(['{', '[']);
     match is_prose.then(|| elements(source)).flatten() {
@@ -22,8 +22,8 @@ fn elements(source: &str) -> Option<String> {
     let mut events = Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter();
     let mut out = String::new();
     let mut open = Vec::new();
-    // The end of the source that has been shown. What the parser skips after it may only be markup that has no other
-    // usual meaning, unlike `\`, `_`, `+` and `>`.
+    // The end offset of the source shown so far. The parser may skip only markup characters that have no other common
+    // meaning, which excludes `\`, `_`, `+` and `>`.
     let mut shown = 0;
     let is_markup = |skipped: &str| {
         skipped

@@ -20,7 +20,7 @@ use crate::site::{Fields, Provider, Site, url};
 
 const COOKIE: &str = "flow";
 
-/// The time that a person has at the provider.
+/// The time allowed for signing in at the provider.
 const FLOW_SECONDS: u64 = 900;
 
 fn failed(why: impl std::fmt::Display) -> UserError {
@@ -40,7 +40,7 @@ fn redirect_uri(site: &Site) -> String {
     format!("{}/console/callback", site.public_url())
 }
 
-/// Sends the browser to a provider.
+/// Redirects the browser to a provider.
 pub(crate) async fn start(site: &Site, name: &str, next: &str) -> Result<Response, UserError> {
     let provider = provider(site, name)?;
     let secret = random();
@@ -113,7 +113,7 @@ pub(crate) async fn finish(site: &Site, callback: &Fields) -> Result<(Grant, Str
     ))
 }
 
-/// Returns a new grant for one whose token has expired.
+/// Exchanges a refresh token for a new grant.
 pub(crate) async fn renew(site: &Site, name: &str, refresh: &str) -> Result<Grant, UserError> {
     let provider = provider(site, name)?;
     let mut tokens = tokens(

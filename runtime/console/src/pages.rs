@@ -1,4 +1,4 @@
-//! The pages, by their paths.
+//! Maps paths to pages.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;

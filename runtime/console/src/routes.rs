@@ -1,4 +1,4 @@
-//! Routes requests to pages and actions, and adds the headers that protect them.
+//! Routes requests to pages and actions, and adds security headers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,13 +32,13 @@ const HEADERS: [(&str, &str); 5] = [
     ("cross-origin-opener-policy", "same-origin"),
 ];
 
-/// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The same for an upload or a bulk action.
+/// The timeout of an upload or a bulk action.
 const LONG_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Returns the page that a request names, or `Some(None)` if it should be sent to the first page. A proxy may remove the base path.
+/// Returns the requested page, `Some(None)` to redirect to the home page, or `None` if the request is not for the
+/// console. A proxy may have stripped the base path.
 #[expect(clippy::option_option, reason = "one private use")]
 fn page_of<'a>(settings: &Settings, request: &'a Request) -> Option<Option<&'a str>> {
     let whole = request.uri().path_and_query()?.as_str();

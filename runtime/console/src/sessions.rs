@@ -1,7 +1,7 @@
-//! Sessions and one-time links, stored in the control store so that every node of a cluster knows them.
+//! Sessions and one-time links. They are in the control store, so they work on every node of a cluster.
 //!
-//! A row holds the person's credential, which the API checks on every request. It is encrypted with a key derived from the token,
-//! and the row's name is another hash of the token, so the store alone reveals nothing.
+//! A row holds the person's credential, which the API checks on every request. It is encrypted with a key derived from
+//! the token, and the row's name is another hash of the token, so the store alone reveals nothing.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -17,7 +17,7 @@ use crate::site::Console;
 
 const SPACE: ControlSpace = ControlSpace::Sessions;
 
-/// Maximum number of expired rows that are removed with each new one.
+/// Maximum number of expired rows that are removed whenever a token is created.
 const SWEEP_ROWS: usize = 8;
 
 /// The purpose of a token. One kind is not accepted as the other.
@@ -28,7 +28,6 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Returns its lifetime.
     pub(crate) const fn seconds(self) -> u64 {
         match self {
             Self::Session => 12 * 3600,
@@ -42,12 +41,12 @@ impl Kind {
 pub(crate) enum Grant {
     Key(String),
     User(u32),
-    /// A token of an identity provider, and the means to renew it.
+    /// A token from an identity provider, and the data needed to renew it.
     Token {
         token: String,
         provider: String,
         refresh: Option<String>,
-        /// The access token that was issued with it.
+        /// The access token that was issued together with `token`.
         #[serde(default)]
         access: Option<String>,
     },
@@ -70,7 +69,7 @@ impl Grant {
     }
 }
 
-/// A stored token.
+/// A decrypted grant, with its token and the name and version of its row.
 pub(crate) struct Stored {
     pub(crate) grant: Grant,
     token: String,
@@ -95,12 +94,13 @@ pub(crate) fn derive(purpose: &str, secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Digest::of_parts([purpose.as_bytes(), secret.as_bytes()]).as_bytes())
 }
 
-/// Compares two secrets. Hashing them first keeps the time from revealing a common prefix.
+/// Compares two secrets. They are hashed first, so that timing does not reveal a common prefix.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
     Digest::of(one.as_bytes()) == Digest::of(other.as_bytes())
 }
 
-/// Returns a token's row name. It starts with the expiry time, so that expired rows are listed first.
+/// Returns a token's expiry time and row name. The name starts with the expiry time, so that expired rows are listed
+/// first.
 fn name_of(kind: Kind, token: &str) -> Option<(u64, String)> {
     let expiry = u64::from_str_radix(token.split_once('.')?.0, 16).ok()?;
     Some((
@@ -175,7 +175,7 @@ impl Console {
         }))
     }
 
-    /// Removes a token. Of several callers, only one gets its grant.
+    /// Removes a token and returns its grant. If several callers race, only one gets it.
     pub(crate) async fn take(&self, kind: Kind, token: &str) -> Result<Option<Grant>, UserError> {
         while let Some(stored) = self.find(kind, token).await? {
             if self.control.remove(SPACE, stored.name, stored.version).await? {

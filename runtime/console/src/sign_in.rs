@@ -21,7 +21,7 @@ const FORM_COOKIE: &str = "form";
 
 const FORM_BYTES_MAX: usize = 64 * 1024;
 
-/// Returns the sign-in page, with the problem of an earlier attempt.
+/// Returns the sign-in page, with the error of an earlier attempt, if any.
 pub(crate) fn page(site: &Site, next: &str, problem: Option<&UserError>) -> Response {
     let known = site
         .cookie(FORM_COOKIE)
@@ -84,7 +84,7 @@ pub(crate) async fn submit(site: &Site, form: Body) -> Result<Response, UserErro
     start_session(site, grant, form.get("next")).await
 }
 
-/// Replaces the browser's session, and sends it to a page.
+/// Replaces the browser's session, and redirects to `next`.
 pub(crate) async fn start_session(site: &Site, grant: Grant, next: &str) -> Result<Response, UserError> {
     site.console
         .take(Kind::Session, site.cookie(SESSION).unwrap_or_default())
@@ -123,7 +123,7 @@ pub(crate) async fn create_link(site: &Site) -> Result<Response, UserError> {
     Api::new(&site.api, grant.credential())
         .get::<Identity>("me", &[])
         .await?;
-    // A request at the socket names no host.
+    // A request over the Unix socket has no meaningful host.
     let url = if site.headers.contains_key(AUTHORIZATION) {
         site.public_url()
     } else {

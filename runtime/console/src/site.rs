@@ -23,48 +23,43 @@ const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The console of a daemon.
 pub struct Console {
-    /// Returns the current settings; `None` while the console is off.
+    /// Returns the current settings, or `None` while the console is disabled.
     pub settings: Box<dyn Fn() -> Option<Settings> + Send + Sync>,
-    /// The store of sessions.
+    /// Stores the sessions.
     pub control: Arc<dyn ControlStore>,
-    /// The source of client secrets.
+    /// Resolves client secrets.
     pub vault: Arc<dyn Vault>,
-    /// The clock by which sessions expire.
     pub clock: Arc<dyn Clock>,
-    /// The renewal of a token that is in progress. Some providers end the session if a refresh token is used twice, so renewals
-    /// run one at a time, and finish even if the browser drops its request.
+    /// The token renewal in progress. Some providers end the session if a refresh token is used twice, so renewals run
+    /// one at a time, and finish even if the browser drops its request.
     pub renewal: Mutex<JoinSet<Result<(), UserError>>>,
 }
 
 /// The settings that may change while the daemon runs.
 #[derive(Clone)]
 pub struct Settings {
-    /// The daemon's URL, without a final slash.
+    /// The daemon's URL, without a trailing slash.
     pub url: String,
-    /// Whether the operator has configured that URL.
+    /// Whether the operator configured `url` explicitly.
     pub is_public: bool,
-    /// The providers with which people can sign in.
     pub providers: Vec<Provider>,
 }
 
-/// An identity provider.
+/// An OIDC provider with which people can sign in.
 #[derive(Clone)]
 pub struct Provider {
-    /// Name in the configuration.
     pub name: String,
-    /// The issuer's URL.
     pub issuer: String,
-    /// The console's client at the provider.
     pub client_id: String,
-    /// The client's secret, unless it is public.
+    /// `None` for a public client.
     pub client_secret: Option<SecretRef>,
-    /// Scopes besides the standard ones.
+    /// Scopes to request in addition to the standard ones.
     pub scopes: Vec<String>,
-    /// Further parameters of the authorization request.
+    /// Extra parameters of the authorization request.
     pub parameters: BTreeMap<String, String>,
 }
 
-/// Returns the path of a URL that has no query; empty if it has none.
+/// Returns the path of a URL without a query, or an empty string if it has no path.
 pub fn base_path(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     rest.find('/').map_or("", |slash| &rest[slash..])
@@ -79,7 +74,6 @@ impl Fields {
         Self(serde_urlencoded::from_bytes(encoded).unwrap_or_default())
     }
 
-    /// Reads a form.
     pub(crate) async fn read(form: Body, bytes_max: Option<usize>) -> Result<Self, UserError> {
         let bytes = body::to_bytes(form, bytes_max.unwrap_or(FORM_BYTES_MAX)).await;
         Ok(Self::parse(&bytes.map_err(|_| {
@@ -87,13 +81,13 @@ impl Fields {
         })?))
     }
 
-    /// Returns a field without surrounding white space; empty if it is missing.
+    /// Returns a field's trimmed value, or an empty string if it is missing.
     pub(crate) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", |value| value.trim())
     }
 }
 
-/// Returns a path with those of the parameters that are not empty.
+/// Appends the non-empty parameters to a path as its query string.
 pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
     let given: Vec<_> = parameters.iter().filter(|(_, value)| !value.is_empty()).collect();
     match serde_urlencoded::to_string(given).unwrap_or_default() {
@@ -106,7 +100,7 @@ pub(crate) fn invalid(message: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::REQUEST_INVALID, message)
 }
 
-/// One request's view of the console.
+/// The console, its current settings and the headers of one request.
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) console: Arc<Console>,
@@ -181,12 +175,12 @@ impl Site {
         )]
     }
 
-    /// Whether the script sent the request.
+    /// Whether the console's script sent the request.
     pub(crate) fn is_script(&self) -> bool {
         self.header(&ACCEPT) == "application/json"
     }
 
-    /// Sends the browser to a page. A page that could lead out of the console is replaced by the first.
+    /// Redirects the browser to a page. A path that could lead out of the console is replaced by the home page.
     pub(crate) fn go_to(&self, page: &str, notice: &str) -> Response {
         let path = page.split('?').next().unwrap_or_default();
         let is_plain = page.bytes().all(|byte| byte.is_ascii_graphic())

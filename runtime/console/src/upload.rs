@@ -23,7 +23,7 @@ use crate::visit::Visit;
 /// Maximum size of the form with its documents.
 pub(crate) const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Room for the forms that one tenant has in memory at once.
+/// Limits the number of upload forms that one tenant has in memory at once.
 static ROOM: LazyLock<Shares> = LazyLock::new(|| Shares::new(2));
 
 /// Returns a tar archive of files, given by name and content. The same files give the same bytes.
@@ -38,7 +38,7 @@ pub fn archive<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> io::
     builder.into_inner()
 }
 
-/// Submits the job of a form, and returns its page.
+/// Submits the job that a form describes, and returns the path of its page.
 pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, UserError> {
     visit.require(Role::Developer)?;
     let _room = ROOM
@@ -124,7 +124,7 @@ async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, [Files; 2]
     Ok((form, files))
 }
 
-/// Returns the files as an archive. A single archive is passed on as it is.
+/// Packs the files into an archive. A single file that is already an archive is passed through.
 fn packed(mut files: Files) -> Result<Option<Vec<u8>>, UserError> {
     let is_archive = |name: &String| {
         [".zip", ".tar", ".tar.gz", ".tgz"]

@@ -1,4 +1,4 @@
-//! A request of a person who has signed in.
+//! The context of an authenticated request: identity, API client, path, query and CSRF token.
 
 use anthill_api::Identity;
 use anthill_contracts::codes;
@@ -24,7 +24,7 @@ pub(crate) struct Visit {
 }
 
 impl Visit {
-    /// Identifies the person of a request for a page, given as its path and query.
+    /// Authenticates a request for `page`, which is a path with an optional query.
     pub(crate) async fn open(site: &Site, page: &str) -> Result<Self, UserError> {
         let token = site.cookie(SESSION).unwrap_or_default();
         let (mut api, me) = identify(site, token).await?;
@@ -56,12 +56,12 @@ impl Visit {
             .ok_or_else(|| UserError::new(&codes::CALLER_REFUSED, message))
     }
 
-    /// Returns a link that keeps the chosen tenant.
+    /// Returns a link that preserves the selected tenant.
     pub(crate) fn link(&self, path: &str, parameters: &[(&str, &str)]) -> String {
         url(path, &[parameters, &[("tenant", &self.api.tenant)]].concat())
     }
 
-    /// Returns a link to a path with this page's parameters, some of them changed.
+    /// Returns a link to `path` with this page's query parameters, overridden by `changes`.
     pub(crate) fn changed(&self, path: &str, changes: &[(&str, &str)]) -> String {
         let all = self
             .query
@@ -75,7 +75,7 @@ impl Visit {
         )
     }
 
-    /// Returns a form that makes a change and then returns to this page.
+    /// Renders a form that posts to `action` and then returns to this page.
     pub(crate) fn form(&self, action: &str, content: Markup) -> Markup {
         html! {
             form method="post" action=(action) {
@@ -121,7 +121,7 @@ async fn identify(site: &Site, token: &str) -> Result<(Api, Identity), UserError
             return Err(problem);
         }
         let Some(renewal) = &mut renewing else {
-            // Another request may have renewed it meanwhile, or left its renewal running.
+            // Another request may have renewed the token in the meantime, or left its renewal running.
             let mut renewal = site.console.renewal.lock().await;
             renewal.join_next().await;
             renewing = Some(renewal);
@@ -132,7 +132,7 @@ async fn identify(site: &Site, token: &str) -> Result<(Api, Identity), UserError
         let provider = provider.clone();
         let refresh = refresh.clone();
         renewal.spawn(async move {
-            // If this fails, another node may have renewed it.
+            // If this fails, another node may have renewed the token.
             match oidc::renew(&site, &provider, &refresh).await {
                 Ok(grant) => {
                     stored.grant = grant;

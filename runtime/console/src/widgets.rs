@@ -1,4 +1,4 @@
-//! Small parts that many pages share.
+//! Small HTML components that many pages share.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -16,12 +16,12 @@ use crate::visit::Visit;
 /// Maximum number of bytes of one text on a page.
 pub(crate) const TEXT_BYTES_MAX: usize = 200_000;
 
-/// Renders one of the daemon's own messages, in which backticks enclose names and commands.
+/// Renders a message from the daemon, in which backticks enclose names and commands.
 pub(crate) fn message(text: &str) -> Markup {
     html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
-/// Renders such a message with a capital first letter.
+/// Like `message`, but capitalizes the first letter.
 pub(crate) fn sentence(text: &str) -> Markup {
     let mut text = text.to_owned();
     if let Some(first) = text.get_mut(..1) {
@@ -31,7 +31,7 @@ pub(crate) fn sentence(text: &str) -> Markup {
 }
 
 pub(crate) fn problem(problem: &UserError) -> Markup {
-    // The remedies of these codes are for the command line, and their messages say what to do.
+    // The remedies of these codes apply to the command line, and their messages already explain what to do.
     let has_remedy = ![
         &codes::CALLER_UNKNOWN,
         &codes::CALLER_REFUSED,
@@ -61,7 +61,7 @@ pub(crate) fn section(title: &str, content: Markup) -> Markup {
     html! { section id=(title.to_lowercase().replace(' ', "-")) { h2 { (title) } (content) } }
 }
 
-/// Renders a table, or a text if it has no rows. The heading of a column of numbers starts with `#`.
+/// Renders a table, or `if_empty` if it has no rows. A heading that starts with `#` marks a numeric column.
 pub(crate) fn table(columns: &[&str], rows: Markup, if_empty: &str) -> Markup {
     if rows.0.is_empty() {
         return empty(if_empty);
@@ -74,7 +74,7 @@ pub(crate) fn table(columns: &[&str], rows: Markup, if_empty: &str) -> Markup {
     }
 }
 
-/// Renders labelled figures.
+/// Renders labelled statistics.
 pub(crate) fn stats(figures: &[(&str, Markup)]) -> Markup {
     html! { dl.stats { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
 }
@@ -102,7 +102,7 @@ pub(crate) fn time(at: Timestamp) -> Markup {
 pub(crate) fn text(text: &str) -> Markup {
     let (shown, rest) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
     html! {
-        // A parser drops the first line break of a `pre`.
+        // HTML parsers drop the first line break of a `pre`.
         pre tabindex="0" { "\n" (shown) }
         @if !rest.is_empty() { p.muted { (counted(rest.len() as u64, "more byte")) " not shown." } }
     }
@@ -131,7 +131,7 @@ pub(crate) fn job_link(job_id: JobId) -> Markup {
     html! { a href={ "jobs/" (job_id) } { "job " (short_id(job_id)) } }
 }
 
-/// Whether the first page has a card for this kind of reason.
+/// Whether the home page has a card for this kind of reason.
 pub(crate) const fn is_answerable(kind: Kind) -> bool {
     matches!(
         kind,
@@ -149,7 +149,7 @@ pub(crate) fn reasons(why: &Why) -> Markup {
     }
 }
 
-/// Renders a labelled choice between values, each with its text.
+/// Renders a labelled drop-down list of `(value, text)` options.
 pub(crate) fn select<'a>(
     label: &str,
     name: &str,
@@ -159,7 +159,7 @@ pub(crate) fn select<'a>(
     html! { label { (label) select name=(name) { @for (value, text) in options { option value=(value) selected[value == chosen] { (text) } } } } }
 }
 
-/// Renders the field with which a person of all tenants chooses one. `unchosen` names what applies otherwise.
+/// Renders the tenant selector for a person with access to all tenants. `unchosen` is its placeholder.
 pub(crate) async fn tenant_field(visit: &Visit, unchosen: &str) -> Markup {
     if visit.me.tenant.is_some() {
         return html! {};

@@ -1,20 +1,20 @@
-//! The alerts of the shipped rules for Prometheus, with one page each.
+//! Runbook pages for the shipped Prometheus alerts.
 //!
-//! Each rule in `config/prometheus/alerts.yml` names the command that prints its page, `anthill explain NAME`. The pages lie in
-//! `alerts/` and are compiled in: a person who is woken by a daemon has the program, and may have no network. Links to pages elsewhere
-//! were rejected for that.
+//! Each rule in `config/prometheus/alerts.yml` names the command that prints its page, `anthill explain NAME`. The
+//! pages in `alerts/` are compiled in rather than linked, because a person on call has the binary but may have no
+//! network.
 
-/// One alert.
+/// An alert and its runbook page.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Alert {
-    /// Its name in the rules.
+    /// The alert's name in the Prometheus rules.
     pub name: &'static str,
-    /// The page, in Markdown: what the alert means, what to look at, and what to do.
+    /// The Markdown page: the alert's meaning, what to check, and what to do.
     pub page: &'static str,
 }
 
 impl Alert {
-    /// What it means, in a few words: the heading of its page behind the name.
+    /// Returns a short description: the part of the page's heading after the name.
     pub fn title(&self) -> &'static str {
         let heading = self.page.lines().next().unwrap_or_default();
         heading.split_once(": ").map_or(heading, |(_, title)| title)
@@ -69,7 +69,7 @@ alerts! {
     "AnthillKnowledgeDamaged",
 }
 
-/// The alert of this name, whatever its case.
+/// Looks up an alert by name, ignoring case.
 pub fn find(name: &str) -> Option<&'static Alert> {
     ALL.iter().find(|alert| alert.name.eq_ignore_ascii_case(name))
 }

@@ -9,12 +9,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::id::IdError;
 
-/// The address of some bytes: their BLAKE3 hash.
+/// A content address: the BLAKE3 hash of some bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest([u8; 32]);
 
 impl Digest {
-    /// The address of these bytes.
+    /// Hashes `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(*blake3::hash(bytes).as_bytes())
     }
@@ -26,7 +26,7 @@ impl Digest {
         ))
     }
 
-    /// The address of a list of parts, each with its length before it.
+    /// Hashes a list of parts, prefixing each with its length.
     pub fn of_parts<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut hasher = blake3::Hasher::new();
         for part in parts {
@@ -40,7 +40,6 @@ impl Digest {
         Self(bytes)
     }
 
-    /// The 32 bytes.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -109,7 +108,7 @@ impl JsonSchema for Digest {
     }
 }
 
-/// Some bytes with their address; cheap to clone.
+/// Immutable bytes together with their digest. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Blob {
     digest: Digest,
@@ -117,7 +116,7 @@ pub struct Blob {
 }
 
 impl Blob {
-    /// Addresses these bytes.
+    /// Creates a blob, computing its digest.
     pub fn new(bytes: impl Into<Arc<[u8]>>) -> Self {
         let bytes = bytes.into();
         Self {
@@ -126,12 +125,10 @@ impl Blob {
         }
     }
 
-    /// The address.
     pub const fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// The bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -139,7 +136,7 @@ impl Blob {
 
 impl fmt::Debug for Blob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The bytes may be a prompt, which never reaches a log above trace.
+        // Omit the bytes. They may be a prompt, which must not be logged above trace level.
         f.debug_struct("Blob")
             .field("digest", &self.digest)
             .field("bytes", &self.bytes.len())

@@ -1,7 +1,8 @@
-//! What went wrong, who must act, and what they can do.
+//! Error classification and user-facing errors.
 //!
-//! A [`Fault`] answers one question for the runtime: retry, tell a human, restart, or stop the node. A [`UserError`] is
-//! a fault as a person sees it: one line with a stable code and a remedy; `anthill explain CODE` shows its page.
+//! A [`Fault`] determines whether the runtime retries, notifies a person, restarts a component or stops the node. A
+//! [`UserError`] is an error as a person sees it: one line with a stable code and a remedy. `anthill explain CODE`
+//! prints its page.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -13,11 +14,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::codes::{self, Code};
 use crate::job::task::ReasonCode;
 
-/// `ENFILE` and `EMFILE`: the whole machine, or this process, has as many files open as it may. Linux, macOS and the
-/// BSDs have the same numbers.
+/// `ENFILE` and `EMFILE`: the system or this process has too many open files. The numbers are the same on Linux, macOS
+/// and the BSDs.
 const OUT_OF_DESCRIPTORS: [i32; 2] = [23, 24];
 
-/// Whether an error comes from too many open files, however deep the operating system's own error lies in it.
+/// Whether an error, or any error in its source chain, was caused by too many open files.
 pub fn is_out_of_descriptors(error: &(dyn Error + 'static)) -> bool {
     let code = error
         .downcast_ref::<io::Error>()
@@ -26,32 +27,31 @@ pub fn is_out_of_descriptors(error: &(dyn Error + 'static)) -> bool {
         || error.source().is_some_and(is_out_of_descriptors)
 }
 
-/// What the runtime does about an error.
+/// The class of an error, which determines how the runtime reacts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// It may work when tried again.
+    /// A retry may succeed.
     Transient,
-    /// Policy, a budget or wrong input forbids it; a human must change something.
+    /// A policy, a budget or invalid input prevents the operation. A person must change something.
     Refused,
-    /// The part itself is broken; its supervisor restarts it.
+    /// The component itself is broken, and its supervisor restarts it.
     Defect,
-    /// The node cannot go on without risk to what it has acknowledged; it stops.
+    /// The node stops, because continuing would endanger acknowledged data.
     Fatal,
 }
 
-/// Why an agent could not do its work.
+/// The reason why an agent could not complete its task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentFailure {
-    /// The reason code.
     pub reason: ReasonCode,
-    /// For people, shortened.
+    /// A short, human-readable description.
     pub detail: String,
-    /// Whether every other task would meet the same: the job pauses instead of failing task by task.
+    /// Whether every other task would fail in the same way, so that the job pauses instead of failing task by task.
     pub concerns_job: bool,
 }
 
 impl AgentFailure {
-    /// The runtime itself is at fault.
+    /// Creates a failure caused by a bug in the runtime.
     pub fn defect(detail: impl Into<String>) -> Self {
         Self {
             reason: ReasonCode::Defect,
@@ -61,7 +61,7 @@ impl AgentFailure {
     }
 }
 
-/// Codes of trouble with the machine: what is said of it names paths, and perhaps the work of any tenant.
+/// Codes of host failures. Their messages may reveal paths and any tenant's work.
 static OF_MACHINE: [&Code; 11] = [
     &codes::DATA_CORRUPT,
     &codes::DATA_MISSING,
@@ -76,17 +76,17 @@ static OF_MACHINE: [&Code; 11] = [
     &codes::STORE_STOPPED,
 ];
 
-/// An error for a person: a stable code, one line, and what to do about it.
+/// A user-facing error with a stable code, a one-line message and a remedy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct UserError {
     /// The stable code, such as `AH0105`.
     pub code: &'static Code,
-    /// What happened, in one line, lower case, without a full stop.
+    /// A one-line description, in lowercase and without a final period.
     pub message: String,
 }
 
 impl UserError {
-    /// A problem with this code and message. Line breaks in the message become spaces.
+    /// Creates an error. Runs of whitespace in `message`, including line breaks, become single spaces.
     pub fn new(code: &'static Code, message: impl fmt::Display) -> Self {
         let message = message
             .to_string()
@@ -96,7 +96,7 @@ impl UserError {
         Self { code, message }
     }
 
-    /// The error as callers elsewhere may read it: of trouble with the machine they are told the kind alone.
+    /// Redacts the error for remote callers. The message of a host failure is replaced by its code's title.
     #[must_use]
     pub fn for_callers(self) -> Self {
         if OF_MACHINE.contains(&self.code) {
@@ -105,7 +105,7 @@ impl UserError {
         self
     }
 
-    /// The error without what its message says beyond the code.
+    /// Replaces the message with the code's title.
     #[must_use]
     pub fn in_short(self) -> Self {
         Self::new(self.code, self.code.title)
@@ -122,7 +122,7 @@ impl fmt::Display for UserError {
     }
 }
 
-/// The same as its display, because a `main` that returns it prints this form.
+/// Delegates to `Display`, because an error returned from `main` is printed with `Debug`.
 impl fmt::Debug for UserError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -151,7 +151,7 @@ impl Serialize for UserError {
 }
 
 impl<'de> Deserialize<'de> for UserError {
-    /// A code of a newer program is kept in the message.
+    /// An unknown code, such as one from a newer release, is preserved in the message.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let WrittenError { code, message } = WrittenError::deserialize(deserializer)?;
         Ok(match codes::find(&code) {

@@ -1,8 +1,9 @@
-//! Stable ids: sixteen bytes each, printed with a prefix that names their kind (`job_01J...`).
+//! Stable ids of sixteen bytes, printed with a prefix that names their kind (`job_01J...`).
 //!
-//! A job's id comes from a clock and a random number at the edge. Every id below it is derived from its parent by
-//! hashing, so that a resumed or simulated run finds the very same ids without storing or drawing them. The key of
-//! an effect is a [`ToolCallId`]; it depends on job, task, step and arguments, and never on the attempt or epoch.
+//! A job's id is made from a timestamp and a random number when the job is submitted. Every id within the job is a hash
+//! of its parent's, so a resumed or simulated run gets the same ids without storing them or using randomness. An
+//! effect's key is a [`ToolCallId`], which depends on the job, task, step and arguments, but never on the attempt or
+//! epoch.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,13 +13,13 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use ulid::Ulid;
 
-/// A text that is no id of the wanted kind.
+/// The error for a string that is not a valid id of the expected kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {kind} id `{text}`: expected `{kind}_` and 26 characters")]
 pub struct IdError {
     /// The kind that was expected, such as `job`.
     pub kind: &'static str,
-    /// What was given instead.
+    /// The invalid input.
     pub text: String,
 }
 
@@ -29,7 +30,7 @@ macro_rules! id {
         pub struct $name([u8; 16]);
 
         impl $name {
-            /// The word before the underscore when the id is printed.
+            /// The prefix of the printed id, without the underscore.
             pub const PREFIX: &'static str = $prefix;
 
             /// Wraps sixteen bytes that are known to be this kind of id.
@@ -37,7 +38,7 @@ macro_rules! id {
                 Self(bytes)
             }
 
-            /// The sixteen bytes.
+            /// Returns the raw bytes.
             pub const fn as_bytes(&self) -> &[u8; 16] {
                 &self.0
             }
@@ -138,7 +139,7 @@ id!(
     "signal"
 );
 id!(
-    /// What one agent of a task was shown of the knowledge.
+    /// The record of the knowledge that one of a task's agents was shown.
     ReceiptId,
     "receipt"
 );
@@ -150,7 +151,7 @@ id!(
 );
 
 impl ApprovalId {
-    /// Hashes all that an approval covers. `earlier` is the call's previous request.
+    /// Derives the id from everything that the approval covers. `earlier` is the call's previous approval request.
     pub fn derive(call_id: ToolCallId, earlier: Option<Self>, binding: &[u8], arguments: &[u8]) -> Self {
         let earlier = earlier.map_or([0; 16], |earlier| earlier.0);
         let parts: [&[u8]; 3] = [&earlier, binding, arguments];
@@ -159,24 +160,25 @@ impl ApprovalId {
 }
 
 impl JobId {
-    /// Makes the id of a new job from milliseconds since the epoch and a random number.
+    /// Creates the id of a new job from a Unix time in milliseconds and a random number.
     pub fn new(now_ms: u64, random: u128) -> Self {
         let mut id = Self(Ulid::from_parts(now_ms, random).to_bytes());
         id.0[6] ^= u8::from(id.is_call());
         id
     }
 
-    /// The marker after the time in the id of a plain call. The stores' indexes and SQL functions test for it too.
+    /// The marker that follows the timestamp in the id of a plain call. The stores' indexes and SQL functions also test
+    /// for it.
     const CALL: [u8; 4] = *b"call";
 
-    /// Returns this id with the marker of a plain call of the model endpoint.
+    /// Returns this id, marked as a plain call to the model endpoint.
     #[must_use]
     pub fn of_call(mut self) -> Self {
         self.0[6..10].copy_from_slice(&Self::CALL);
         self
     }
 
-    /// Whether the job is a plain call of the model endpoint, which takes no job slot.
+    /// Whether the job is a plain call to the model endpoint, which uses no job slot.
     pub fn is_call(self) -> bool {
         self.0[6..10] == Self::CALL
     }
@@ -184,7 +186,8 @@ impl JobId {
     /// The marker in the id of a child job. The SQL function that counts job slots tests for it too.
     const CHILD: [u8; 4] = *b"chld";
 
-    /// Returns the id of the child job of a task that has started over so often. It sorts before the id of any submitted job.
+    /// Returns the id of the child job for a task that has started over `times` times. It sorts before the id of any
+    /// submitted job.
     pub fn child(task_id: TaskId, times: u32) -> Self {
         let mut bytes = derive("child", StepId::derive(task_id, times).as_bytes(), &[]);
         bytes[..2].fill(0);
@@ -192,12 +195,12 @@ impl JobId {
         Self(bytes)
     }
 
-    /// Whether the job works on a task of another job. It takes no job slot.
+    /// Whether this is a child job, which runs another job's task and uses no job slot.
     pub fn is_child(self) -> bool {
         self.0[..2] == [0; 2] && self.0[6..10] == Self::CHILD
     }
 
-    /// The marker after the time in a shadow's id. A random id has it once in 2^48.
+    /// The marker that follows the timestamp in a shadow's id. A random id matches it with probability 2^-48.
     const SHADOW: [u8; 6] = *b"shadow";
 
     /// Returns the id of the job that shadows this one.
@@ -214,7 +217,7 @@ impl JobId {
         self.0[6..12] == Self::SHADOW
     }
 
-    /// Returns the ID that stands for the run of an external agent. No job has it: its time is 0.
+    /// Returns the placeholder job id for an external agent's run. Its timestamp is 0, so no real job has it.
     pub fn external(receipt_id: ReceiptId) -> Self {
         let mut bytes = derive("external", receipt_id.as_bytes(), &[]);
         bytes[..6].fill(0);
@@ -223,19 +226,19 @@ impl JobId {
 }
 
 impl NodeId {
-    /// Makes the id of a node from milliseconds since the epoch and a random number.
+    /// Creates the id of a node from a Unix time in milliseconds and a random number.
     pub fn new(now_ms: u64, random: u128) -> Self {
         Self(Ulid::from_parts(now_ms, random).to_bytes())
     }
 }
 
 impl TaskId {
-    /// The task in which a model writes the job's plan. It is no node of that plan.
+    /// Returns the id of the task in which a model writes the job's plan. That task is not a node of the plan.
     pub fn planning(job_id: JobId) -> Self {
         Self::derive(job_id, "#plan", None)
     }
 
-    /// The task that runs `node` of the job's plan, for item `index` where the node maps over a list.
+    /// Returns the id of the task that runs plan node `node`, for item `index` if the node maps over a list.
     pub fn derive(job_id: JobId, node: &str, index: Option<u32>) -> Self {
         let index = index.map_or(u64::MAX, u64::from).to_le_bytes();
         Self(derive("task", job_id.as_bytes(), &[node.as_bytes(), &index]))
@@ -243,12 +246,13 @@ impl TaskId {
 }
 
 impl StepId {
-    /// Step number `seq` of a task; the attempt plays no part.
+    /// Returns the id of a task's step number `seq`. It does not depend on the attempt.
     pub fn derive(task_id: TaskId, seq: u32) -> Self {
         Self(derive("step", task_id.as_bytes(), &[&seq.to_le_bytes()]))
     }
 
-    /// The `nth` step that began beside another one, in the run of a task that started at step number `seq`.
+    /// Returns the id of the `nth` step that started concurrently with another, in the task run that started at step
+    /// number `seq`.
     pub fn beside(task_id: TaskId, seq: u32, nth: u32) -> Self {
         Self(derive(
             "step beside",
@@ -259,7 +263,7 @@ impl StepId {
 }
 
 impl ToolCallId {
-    /// The call of `tool` with these canonical arguments in a step.
+    /// Returns the id of a step's call to `tool` with these canonical arguments.
     pub fn derive(step_id: StepId, tool: &str, canonical_args: &str) -> Self {
         Self(derive(
             "call",
@@ -270,23 +274,23 @@ impl ToolCallId {
 }
 
 impl ArtifactId {
-    /// The artifact that a task owns under `name`.
+    /// Returns the id of the artifact that a task owns under `name`.
     pub fn derive(task_id: TaskId, name: &str) -> Self {
         Self(derive("artifact", task_id.as_bytes(), &[name.as_bytes()]))
     }
 }
 
 impl SignalId {
-    /// The signal with this content; `parts` are its scope, polarity and canonical body.
+    /// Returns the id of the signal whose scope, polarity and canonical body are `parts`.
     pub fn of_parts(parts: &[&[u8]]) -> Self {
         Self(derive("signal", &[0; 16], parts))
     }
 
-    /// How the ids of measures begin; a signal's id, which is a hash, begins so once in 2^48.
+    /// The prefix of a measure's id. A signal's id is a hash, and matches it with probability 2^-48.
     const MEASURE: [u8; 6] = *b"\0meas\0";
 
-    /// The id under which a quantity of runs with a signal is measured, such as the tokens that they took. It is no
-    /// signal's: readers of evidence of signals can tell it by its beginning.
+    /// Returns the id under which a quantity, such as token usage, is measured for runs with this signal. Its prefix
+    /// distinguishes it from a signal's id.
     #[must_use]
     pub fn measure(self, what: &str) -> Self {
         let mut bytes = derive("measure", &self.0, &[what.as_bytes()]);
@@ -294,29 +298,30 @@ impl SignalId {
         Self(bytes)
     }
 
-    /// Whether this is the id of a measure and not of a signal.
+    /// Whether this id belongs to a measure rather than a signal.
     pub fn is_measure(self) -> bool {
         self.0.starts_with(&Self::MEASURE)
     }
 }
 
 impl ReceiptId {
-    /// The prefix of the receipts of external agents.
+    /// The prefix of the ids of external agents' receipts.
     pub const EXTERNAL: [u8; 6] = *b"\0extn\0";
 
-    /// Returns the receipt of an external agent that these parts name.
+    /// Derives the id of an external agent's receipt from `parts`.
     pub fn external(parts: &[&[u8]]) -> Self {
         let mut bytes = derive("external receipt", &[0; 16], parts);
         bytes[..Self::EXTERNAL.len()].copy_from_slice(&Self::EXTERNAL);
         Self(bytes)
     }
 
-    /// Returns whether it was issued to an agent outside of any job.
+    /// Returns whether the receipt was issued to an agent outside any job.
     pub fn is_external(self) -> bool {
         self.0.starts_with(&Self::EXTERNAL)
     }
 
-    /// The receipt of a task's agent of this kind (`worker`, `critic`, `planner`); attempt and round play no part.
+    /// Returns the receipt id for a task's agent of this kind (`worker`, `critic` or `planner`). It does not depend on
+    /// the attempt or round.
     pub fn derive(task_id: TaskId, agent: &str) -> Self {
         Self(derive("receipt", task_id.as_bytes(), &[agent.as_bytes()]))
     }
@@ -389,10 +394,9 @@ impl<'de> Visitor<'de> for BytesVisitor {
 pub struct TenantId(String);
 
 impl TenantId {
-    /// The tenant of a job that names none.
+    /// The tenant of a job that specifies none.
     pub const DEFAULT: &'static str = "default";
 
-    /// The name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -436,10 +440,10 @@ impl FromStr for TenantId {
     }
 }
 
-/// Most characters of the name of a tenant, a plan node or an artifact.
+/// Maximum length of the name of a tenant, a plan node or an artifact.
 pub const NAME_CHARS_MAX: usize = 63;
 
-/// Whether a text is fit for the name of a tenant, a plan node or an artifact.
+/// Whether `text` is a valid name for a tenant, a plan node or an artifact.
 pub fn is_name(text: &str) -> bool {
     (1..=NAME_CHARS_MAX).contains(&text.len())
         && text
@@ -447,7 +451,7 @@ pub fn is_name(text: &str) -> bool {
             .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'))
 }
 
-/// Whether a text is fit for the name of a model's provider, which people write as its maker does: `OpenAI`, `z.ai`.
+/// Whether `text` is a valid provider name. Uppercase letters and dots are allowed, as in `OpenAI` and `z.ai`.
 pub fn is_provider_name(text: &str) -> bool {
     (1..=NAME_CHARS_MAX).contains(&text.len())
         && text
@@ -465,19 +469,19 @@ pub struct ModelName {
 }
 
 impl ModelName {
-    /// The part before the first slash, which names a provider of the configuration.
+    /// Returns the part before the first slash, which names a configured provider.
     pub fn provider(&self) -> &str {
         &self.provider
     }
 
-    /// The part after the first slash, which the provider understands.
+    /// Returns the part after the first slash, which is the provider's name for the model.
     pub fn name(&self) -> &str {
         &self.name
     }
 }
 
 impl Default for ModelName {
-    /// The built-in extractive provider: no key, no server, no cost.
+    /// The built-in extractive provider, which is free and needs no key or server.
     fn default() -> Self {
         Self {
             provider: "builtin".to_owned(),
@@ -522,7 +526,7 @@ impl From<ModelName> for String {
     }
 }
 
-/// Most levels of a scope.
+/// Maximum depth of a scope.
 pub const SCOPE_LEVELS_MAX: usize = 4;
 
 /// A task category, from general to specific, such as `read/markdown`: at most four slash-separated names.
@@ -532,27 +536,26 @@ pub const SCOPE_LEVELS_MAX: usize = 4;
 pub struct ScopePath(String);
 
 impl ScopePath {
-    /// The path as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The scope that this one refines; `None` at the top.
+    /// Returns the enclosing scope, or `None` at the top level.
     pub fn parent(&self) -> Option<Self> {
         self.0.rsplit_once('/').map(|(parent, _)| Self(parent.to_owned()))
     }
 
-    /// This scope and every one that it refines, the most special first.
+    /// Returns this scope and all its ancestors, most specific first.
     pub fn lineage(&self) -> impl Iterator<Item = Self> {
         std::iter::successors(Some(self.clone()), Self::parent)
     }
 
-    /// Number of levels, 1 to [`SCOPE_LEVELS_MAX`].
+    /// Returns the depth, from 1 to [`SCOPE_LEVELS_MAX`].
     pub fn level(&self) -> usize {
         self.0.split('/').count()
     }
 
-    /// A scope below this one; `None` where the name is none or the path gets too deep.
+    /// Returns a child scope, or `None` if `name` is invalid or the path would be too deep.
     pub fn child(&self, name: &str) -> Option<Self> {
         format!("{}/{name}", self.0).parse().ok()
     }

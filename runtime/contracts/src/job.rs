@@ -1,4 +1,4 @@
-//! What a job is: its spec, plan and roles, what its journal says, and the one fold of it.
+//! The data model of a job: its spec, plan and roles, its journal events, and the state that is folded from them.
 
 pub mod artifact;
 pub mod budget;

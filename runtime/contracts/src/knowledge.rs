@@ -1,4 +1,4 @@
-//! What runs learn from each other, as data.
+//! Data types of the knowledge base, through which runs learn from each other.
 
 pub mod benefit;
 pub mod external;

@@ -1,34 +1,35 @@
-//! Names as labels of metrics: some of each kind are told apart, and all others are [`OTHER`].
+//! Cardinality limits for metric labels. A limited number of names of each kind get their own label, and the rest share
+//! [`OTHER`].
 //!
-//! Tenants name their roles and tools as they like, and a series stays as long as its process. One set of names for all crates
-//! was chosen over one in each, so that what is told apart in one series is told apart in every other one. No tenant can use the
-//! room up: it may bring as many names as there is room for others. A fixed share was rejected, because most daemons have one
-//! tenant.
+//! Tenants name their roles and tools freely, and a time series lives as long as the process. All crates share one set
+//! of names, so a name that has its own label in one series has it in all of them. No tenant can exhaust the capacity:
+//! it may add a name only while it has fewer names than there are free slots. A fixed share per tenant is not used,
+//! because most daemons have one tenant.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::id::TenantId;
 
-/// The label of all names for which there is no room.
+/// The label of all names that exceed the limit.
 pub const OTHER: &str = "other";
 
-/// Tenants.
+/// Labels for tenant names.
 pub static TENANTS: Labels = Labels::new(200);
-/// Roles of bundles.
+/// Labels for the names of bundles' roles.
 pub static ROLES: Labels = Labels::new(100);
-/// Tools, those of bundles among them.
+/// Labels for tool names, including bundle-defined tools.
 pub static TOOLS: Labels = Labels::new(100);
 
-/// Names of one kind, of which the first ones are told apart.
+/// A bounded set of metric label values of one kind, filled in order of first use.
 pub struct Labels {
     most: usize,
-    /// Each with the tenant that has brought it, where one has.
+    /// The names that have their own label, each with the tenant that added it, if any.
     known: Mutex<BTreeMap<Arc<str>, Option<TenantId>>>,
 }
 
 impl Labels {
-    /// Room for this many names.
+    /// Creates an empty set that holds up to `most` names.
     const fn new(most: usize) -> Self {
         Self {
             most,
@@ -36,12 +37,12 @@ impl Labels {
         }
     }
 
-    /// The label of a name that no tenant has chosen.
+    /// Returns the label for a name that is not tenant-defined.
     pub fn of(&self, name: &str) -> Arc<str> {
         self.label(name, None)
     }
 
-    /// The label of a name that stands in a bundle of a tenant.
+    /// Returns the label for a name that is defined in a tenant's bundle.
     pub fn of_tenant(&self, tenant: &TenantId, name: &str) -> Arc<str> {
         self.label(name, Some(tenant))
     }

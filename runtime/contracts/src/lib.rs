@@ -1,8 +1,10 @@
-//! The types that all crates share, and the ports (traits) between them. The JSON Schemas that bundles call contracts are in `bundle`.
+//! The types that all crates share, and the ports (traits) between them. The JSON Schemas that bundles call contracts
+//! are in `bundle`.
 //!
-//! It has no actors and no I/O besides the system clock. Behavior stays out of it, because every edit here rebuilds all crates.
+//! This crate has no actors, and no I/O besides the system clock. Put behavior elsewhere, because every edit here
+//! rebuilds all crates.
 //!
-//! It may depend on no other crate of anthill.
+//! It must not depend on any other anthill crate.
 
 pub mod alerts;
 pub mod codes;

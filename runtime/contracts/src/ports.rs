@@ -1,4 +1,4 @@
-//! The ports between the parts: traits that one crate implements and another one uses, wired by the composition root.
+//! Ports: traits that one crate implements and another uses, wired together by the composition root.
 
 pub mod actor_tree;
 pub mod answers;

@@ -1,4 +1,4 @@
-//! Secrets by reference: files of bundles and jobs say where a value is taken from, and never the value itself.
+//! References to secrets. Bundle and job files specify the source of a secret, never its value.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ impl fmt::Display for SecretRef {
 impl FromStr for SecretRef {
     type Err = String;
 
-    /// An error never repeats the text: it may be the secret itself.
+    /// Parses a reference. The error never includes the input, which may be the secret itself.
     fn from_str(text: &str) -> Result<Self, String> {
         let refused =
             || "invalid secret: expected `env:NAME` or `file:/PATH`, never the value itself".to_owned();
@@ -58,9 +58,9 @@ impl From<SecretRef> for String {
     }
 }
 
-/// Gives the values of secrets to what needs them at the moment of a call.
+/// Resolves secret references at the time of a call.
 pub trait Vault: Send + Sync {
-    /// The value; else why there is none, without any of it. Blocks on the disk.
+    /// Returns the secret's value, or an error message that must not contain any part of it. Blocks on disk I/O.
     fn value(&self, of: &SecretRef) -> Result<String, String>;
 }
 

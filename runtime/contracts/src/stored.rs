@@ -1,7 +1,7 @@
-//! Decoding of stored records, with data of a newer version told apart from damage.
+//! Encoding and decoding of stored records, which distinguishes data of a newer version from corruption.
 //!
-//! Every record that an older version wrote still decodes. So a record whose hash is intact and whose encoding is well formed,
-//! but which does not match its type, was written by a newer version. Callers must check the hash first.
+//! Every record that an older version wrote still decodes. So a record whose hash is intact and whose encoding is well
+//! formed, but which does not match its type, was written by a newer version. Callers must check the hash first.
 
 use std::fmt::Display;
 
@@ -12,7 +12,8 @@ use serde::{Deserialize as _, Serialize};
 use crate::job::event::{BASE_FORMAT, JobEvent};
 use crate::ports::store::StoreError;
 
-/// Appends a record that needs this format. Fields have names after the base format, so any optional one can be left out.
+/// Appends a record that requires `format` to `bytes`. Formats after the base format encode fields by name, so any
+/// optional field can be omitted.
 pub fn encode(
     record: &(impl Serialize + ?Sized),
     format: u8,
@@ -30,9 +31,10 @@ pub fn decode<T: DeserializeOwned>(what: impl Display, bytes: &[u8]) -> Result<T
     rmp_serde::from_slice(bytes).map_err(|error| mismatch(&what, bytes, &error))
 }
 
-/// Decodes the events of a frame, and returns whether bytes follow them.
+/// Decodes the events of a frame, and returns whether there are trailing bytes.
 ///
-/// It is not generic, and uses the reader of [`decode`], so that all crates share one copy of the decoders of these types.
+/// This function is not generic, and uses the same reader as [`decode`], so that all crates share one copy of these
+/// types' decoders.
 pub fn decode_events(bytes: &[u8]) -> Result<(Vec<JobEvent>, bool), StoreError> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     let events =
@@ -74,7 +76,7 @@ fn is_record(bytes: &[u8]) -> bool {
 
 fn too_new(what: &dyn Display, error: &dyn Display) -> StoreError {
     let error = error.to_string();
-    // The list of known variants is long and helps nobody.
+    // Drop the list of known variants, which is long and unhelpful.
     let unknown = error.split(", expected one of").next().unwrap_or_default();
     StoreError::TooNew {
         detail: format!("{what} has an unknown layout: {unknown}"),

@@ -1,31 +1,33 @@
-//! What the bytes of a file that a person wrote say: editors begin it with a byte order mark, or write UTF-16.
+//! Decoding of user-written text files, which editors may save with a byte order mark or as UTF-16.
 //!
-//! Only files that people write for the program (jobs, configurations, scripts) are decoded so; documents are read by
-//! the tools, which know older encodings too. Guessing was rejected here: a wrong guess would change a limit silently.
+//! This applies only to files written for anthill (jobs, configurations, scripts). Documents are read by the tools,
+//! which also support legacy encodings. The encoding is never guessed here, because a wrong guess could silently change
+//! a limit.
 
-/// Why bytes are no text.
+/// The reason why bytes could not be decoded as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
-    /// They are no UTF-8 and have no mark of another encoding.
+    /// The bytes are not valid UTF-8, and have no byte order mark of another encoding.
     #[error("it is not valid UTF-8")]
     Utf8,
-    /// They have the mark of UTF-16 and are none.
+    /// The bytes have a UTF-16 byte order mark, but are not valid UTF-16.
     #[error("it has a UTF-16 byte order mark but is not valid UTF-16")]
     Utf16,
 }
 
-/// The text of a file, without its byte order mark.
+/// Decodes the contents of a file, and strips its byte order mark.
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|_| NotText::Utf8),
-        // Not the mark of UTF-32, which nothing writes: its first letter would be a zero.
+        // The UTF-32 mark starts with the same bytes. Nothing writes UTF-32, and it is rejected, because its first
+        // character would decode as NUL.
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
         _ => String::from_utf8(bytes).map_err(|_| NotText::Utf8),
     }
 }
 
-/// A text without the byte order mark that it may begin with: `$(cat FILE)` hands it on.
+/// Strips a leading byte order mark, which `$(cat FILE)` preserves.
 pub fn without_mark(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }

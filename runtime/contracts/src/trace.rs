@@ -1,8 +1,8 @@
-//! Where a call stands in a distributed trace, in the words of the W3C's Trace Context.
+//! Trace and span IDs for distributed tracing, following W3C Trace Context.
 //!
-//! Ids of spans follow from those of the job, its tasks and their steps. So an agent can pass on the span of a call that has
-//! just begun, and what exports the journal finds the same span later, also after a crash. The way rejected was to draw ids and
-//! to keep them: the journal would have to hold each of them.
+//! Span IDs are derived from the IDs of the job, its tasks and their steps. An agent can therefore propagate the span
+//! of a call that has just started, and the journal's exporter computes the same span later, even after a crash. Random
+//! IDs are not used, because the journal would have to store each of them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Digest;
 use crate::id::{JobId, StepId, TaskId};
 
-/// The header by which a server is told the span that calls it.
+/// The HTTP header that passes the calling span to a server.
 pub const TRACEPARENT: &str = "traceparent";
 
-/// The variable by which a program is told the span that starts it.
+/// The environment variable that passes the parent span to a program.
 pub const TRACEPARENT_VARIABLE: &str = "TRACEPARENT";
 
 /// A span reference in W3C `traceparent` format.
@@ -31,7 +31,7 @@ pub struct TraceParent {
 }
 
 impl fmt::Display for TraceParent {
-    /// The last field says that the span is recorded: every one of a job is.
+    /// Always sets the sampled flag, because every span of a job is recorded.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "00-{:032x}-{:016x}-01", self.trace_id, self.span_id)
     }
@@ -40,7 +40,8 @@ impl fmt::Display for TraceParent {
 impl FromStr for TraceParent {
     type Err = String;
 
-    /// Reads what the standard allows and nothing else. Of a version that is newer than it, what this one knows counts.
+    /// Parses strictly according to the standard. For a newer version of the format, only the fields of version 0 are
+    /// read.
     fn from_str(text: &str) -> Result<Self, String> {
         let read = || {
             let (known, more) = text.split_at_checked(KNOWN_BYTES)?;
@@ -66,10 +67,10 @@ impl FromStr for TraceParent {
     }
 }
 
-/// Bytes of all fields that version 0 of the standard has.
+/// The length of a version 0 `traceparent`, in bytes.
 const KNOWN_BYTES: usize = 55;
 
-/// A number of exactly this many hexadecimal digits, in small letters.
+/// Parses exactly `count` lowercase hexadecimal digits.
 fn number(digits: &str, count: usize) -> Option<u128> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_number = digits.len() == count && digits.bytes().all(is_digit);
@@ -95,30 +96,31 @@ impl From<TraceParent> for String {
 pub struct JobTrace(u128);
 
 impl JobTrace {
-    /// That of the span which has asked for the job, else one of its own.
+    /// Joins the trace of the span that submitted the job, or else derives a new trace from the job's ID.
     pub fn new(job_id: JobId, asked_by: Option<&TraceParent>) -> Self {
         let own = || u128::from_be_bytes(hashed([b"trace", job_id.as_bytes(), &[]]));
         Self(asked_by.map_or_else(own, |parent| parent.trace_id))
     }
 
-    /// The span of the job itself. One that goes on after it has ended has another span each time.
+    /// Returns the span of the job itself. `ends` is the number of times that the job has ended before, so it gets a
+    /// new span each time it resumes after ending.
     pub fn job(self, job_id: JobId, ends: u32) -> TraceParent {
         self.span([b"job", job_id.as_bytes(), &ends.to_le_bytes()])
     }
 
-    /// The span of a task that was begun anew this often. All attempts have the same: a program that is started again is told
-    /// what it was told before.
+    /// Returns the span of a task that has been started over `times` times. All attempts share the span, so a restarted
+    /// program receives the same one as before.
     pub fn task(self, task_id: TaskId, times: u32) -> TraceParent {
         self.span([b"task", task_id.as_bytes(), &times.to_le_bytes()])
     }
 
-    /// The span of a step: the call of a model or of a tool.
+    /// Returns the span of a step: a model call or a tool call.
     pub fn step(self, step_id: StepId) -> TraceParent {
         self.span([b"step", step_id.as_bytes(), &[]])
     }
 
-    /// The span of a request for which a job got no answer, after `before` others. It is not that of its step, which may be taken
-    /// again.
+    /// Returns the span of a job's request that received no response, after `before` earlier such requests. It differs
+    /// from the span of its step, which may be retried.
     pub fn unanswered(self, job_id: JobId, before: u32) -> TraceParent {
         self.span([b"unanswered", job_id.as_bytes(), &before.to_le_bytes()])
     }
@@ -131,7 +133,7 @@ impl JobTrace {
     }
 }
 
-/// The first bytes of a hash. That all of them are 0, which the standard forbids, happens once in 2^64.
+/// Returns the first `N` bytes of a hash. The standard forbids an all-zero ID, which occurs once in 2^64.
 fn hashed<const N: usize>(parts: [&[u8]; 3]) -> [u8; N] {
     let digest = Digest::of_parts(parts);
     std::array::from_fn(|at| digest.as_bytes()[at])

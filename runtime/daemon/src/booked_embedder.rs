@@ -1,6 +1,6 @@
-//! The knowledge layer's requests to an embedding server, under the budgets and in the spending of tenants.
+//! An embedder that charges the knowledge layer's embedding requests to tenant budgets and spending.
 //!
-//! They are booked without a job, which would store every text and vector once more.
+//! Requests are not run as jobs, because a job would store every text and vector a second time.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -22,28 +22,28 @@ use tracing::warn;
 
 use crate::shares::Shares;
 
-/// The tenant that pays for stored lessons, whose batches mix tenants.
+/// The tenant that pays for embedding stored lessons, because their batches mix tenants.
 const SHARED_TENANT: &str = "anthill-knowledge";
 
-/// The longest wait for budget that other calls have reserved.
+/// Maximum time to wait for budget that other calls have reserved.
 const BUDGET_WAIT: Duration = Duration::from_secs(1);
 
-/// The number of requests in flight beyond which further ones are rejected.
+/// Maximum number of requests in flight. Further requests are rejected.
 const REQUESTS_MAX: usize = 256;
 
 type Vectors = Result<Vec<Vec<i8>>, KnowledgeError>;
 
-/// The client of an embedding server, and the accounts that its requests are booked to.
+/// An embedding client and the budgets that its requests are charged to.
 struct EmbeddingLedger {
     client: Arc<Embeddings>,
     models: Arc<Registry>,
-    /// `None` for a command without tenants' budgets.
+    /// `None` for a command that runs without tenant budgets.
     accounts: Option<Arc<Accounts>>,
     store: Arc<dyn Engine>,
     clock: Arc<dyn Clock>,
 }
 
-/// An embedder that books each request, also one whose caller has stopped waiting.
+/// An embedder that charges for every request, even if its caller has stopped waiting.
 pub(crate) struct BookedEmbedder {
     ledger: Arc<EmbeddingLedger>,
     requests: Mutex<JoinSet<()>>,
@@ -72,7 +72,8 @@ impl BookedEmbedder {
 }
 
 impl EmbeddingLedger {
-    /// Returns the cost of these tokens. A model without a price is taken to be free, as one on the operator's own server is.
+    /// Returns the cost of `tokens_in` input tokens. A model without a price, such as a self-hosted one, counts as
+    /// free.
     fn cost(&self, model: &ModelName, tokens_in: u64) -> Amount {
         let price = self
             .models

@@ -1,4 +1,4 @@
-//! The composition root: which store, which models, which tools and which clock this process runs on.
+//! Constructs the stores, models, tools and clock of this process from the configuration.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -39,12 +39,12 @@ use crate::{learning, notices, own_output, policy, prices, static_model};
 pub use anthill_formats::extract_if_requested;
 pub use anthill_mcp as mcp;
 
-/// The clocks of this machine.
+/// Returns the system clock.
 pub fn clock() -> Arc<dyn Clock> {
     Arc::new(SystemClock::new())
 }
 
-/// The store, for this process alone.
+/// Opens the job store for exclusive use by this process.
 pub fn open_store(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<SqliteStore>, UserError> {
     reject_node_directory(&config.data.dir)?;
     let options = StoreOptions {
@@ -54,18 +54,19 @@ pub fn open_store(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<SqliteSt
     Ok(Arc::new(SqliteStore::open(&config.data.dir, clock, options)?))
 }
 
-/// Reads the state of a cluster's database server, and changes nothing there.
+/// Reads the state of a cluster's database server without modifying it.
 pub async fn database_state(url: &DatabaseUrl) -> Result<ServerState, UserError> {
     Ok(Database::new(url)?.state().await?)
 }
 
-/// Opens the control rows and the audit log of a data directory.
+/// Opens the control store and audit log of a data directory.
 pub fn open_control(dir: &Path) -> Result<ControlDb, UserError> {
     reject_node_directory(dir)?;
     Ok(ControlDb::open(dir)?)
 }
 
-/// Fails on the data directory of a cluster's node, whose jobs, keys and holds only a running node can reach.
+/// Fails if `dir` belongs to a cluster node. A cluster's jobs, keys and holds are only accessible through a running
+/// node.
 pub fn reject_node_directory(dir: &Path) -> Result<(), UserError> {
     if !NodeDirectory::is_marked(dir) {
         return Ok(());
@@ -87,7 +88,7 @@ pub fn verify_trail(config: &Config) -> Result<Option<TrailReport>, UserError> {
     Ok(anthill_store::verify_trail(&config.data.dir)?)
 }
 
-/// What this machine has learned, for this process alone.
+/// Opens the knowledge store for exclusive use by this process.
 pub fn open_knowledge(config: &Config) -> Result<Arc<KnowledgeDb>, UserError> {
     let options = StoreOptions {
         database_bytes_max: config.data.journal_bytes_max,
@@ -96,12 +97,13 @@ pub fn open_knowledge(config: &Config) -> Result<Arc<KnowledgeDb>, UserError> {
     Ok(Arc::new(KnowledgeDb::open(&config.data.dir, options)?))
 }
 
-/// What this machine has learned, to look at, also beside a process that owns it; `None` where that is nothing.
+/// Opens the knowledge store read-only, even while another process owns it. Returns `None` if there is no such store.
 pub fn open_knowledge_read_only(config: &Config) -> Result<Option<KnowledgeDb>, UserError> {
     Ok(KnowledgeDb::open_read_only(&config.data.dir)?)
 }
 
-/// The store to look at, also beside a process that owns it. A data directory may hold knowledge and no job yet.
+/// Opens the job store read-only, even while another process owns it. Fails if no job has run yet, even if the data
+/// directory contains knowledge.
 pub fn open_read_only(config: &Config) -> Result<Arc<dyn Store>, UserError> {
     let dir = &config.data.dir;
     reject_node_directory(dir)?;
@@ -117,8 +119,8 @@ pub fn open_read_only(config: &Config) -> Result<Arc<dyn Store>, UserError> {
     }
 }
 
-/// Whether a process holds the jobs of a data directory: it has locked the file `lock` there. The question itself holds
-/// nothing: its lock is shared and given back at once.
+/// Whether a process owns the data directory, that is, has locked its `lock` file. The check takes a shared lock and
+/// releases it immediately.
 pub fn is_held(data_dir: &Path) -> bool {
     let lock = File::open(data_dir.join("lock"));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
@@ -127,13 +129,13 @@ pub fn is_held(data_dir: &Path) -> bool {
 /// The name of a daemon's socket within its data directory.
 const SOCKET: &str = "anthill.sock";
 
-/// The socket of the daemon that holds a data directory, which is there already. Links are resolved, so that the daemon
-/// and those who look for it name one path, however each was told of the directory.
+/// Returns the path of the daemon's socket in `data_dir`, which must exist. Symbolic links are resolved, so that the
+/// daemon and its clients agree on the path however the directory was specified.
 pub fn socket_of(data_dir: &Path) -> io::Result<PathBuf> {
     Ok(data_dir.canonicalize()?.join(SOCKET))
 }
 
-/// The models, with keys from the environment.
+/// Builds the model registry, with API keys from the environment.
 pub fn models(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<Registry>, UserError> {
     let keys = Arc::new(config::key_from_environment);
     let registry = Registry::new(
@@ -146,7 +148,8 @@ pub fn models(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<Registry>, U
     Ok(Arc::new(registry))
 }
 
-/// Returns the client of the embedding server, with a key from the environment; `None` unless the configuration names one.
+/// Builds the embedding client, with its API key from the environment. Returns `None` if no embedding server is
+/// configured.
 pub fn embeddings(config: &Config, clock: Arc<dyn Clock>) -> Result<Option<Arc<Embeddings>>, UserError> {
     let configured = config.knowledge.embeddings.clone();
     let Some(embeddings) = configured.filter(|embeddings| embeddings.provider.is_some()) else {
@@ -157,7 +160,7 @@ pub fn embeddings(config: &Config, clock: Arc<dyn Clock>) -> Result<Option<Arc<E
     Ok(Some(Arc::new(client.reporting_to(notices::notice))))
 }
 
-/// Returns the embedder of a node: the client of its embedding server, or else its static model.
+/// Returns the node's embedder: `client` if given, and otherwise the static model.
 pub async fn embedder(
     config: &Config,
     client: Option<Arc<Embeddings>>,
@@ -173,23 +176,21 @@ pub fn policy(config: &Config) -> Result<Arc<LivePolicy>, UserError> {
     Ok(Arc::new(LivePolicy::new(policy::load(&config.policy)?)))
 }
 
-/// What the node of a process stands on.
+/// The dependencies that a node is started with.
 pub struct NodeDependencies {
-    /// Where jobs are kept.
+    /// The job store.
     pub store: Arc<dyn Store>,
-    /// Where what is learned is kept.
+    /// The knowledge store.
     pub knowledge: Arc<dyn KnowledgeStore>,
     /// The fact archive of the node's cluster, if it has one.
     pub archive: Option<Archive>,
-    /// Who answers.
     pub models: Arc<Registry>,
     /// The embedding model, if one is configured.
     pub embedder: Option<Arc<dyn Embedder>>,
-    /// The clocks.
     pub clock: Arc<dyn Clock>,
-    /// Who works on jobs.
+    /// Loads bundles and runs their programs.
     pub bundles: BundlePorts,
-    /// What agents pass before they begin and before each call.
+    /// The gate that agents pass before they start and before each call.
     pub gate: Gate,
 }
 
@@ -218,13 +219,14 @@ pub(crate) async fn start(arguments: NodeArguments) -> Result<Node, UserError> {
     started
 }
 
-/// Fails if the knowledge cannot be loaded. An actor that fails to start loses the code of its error; this recovers it.
+/// Fails if the knowledge store cannot be loaded. This recovers the error code, which is lost when an actor fails to
+/// start.
 pub async fn check_knowledge(store: &dyn KnowledgeStore) -> Result<(), UserError> {
     node_number(store).await?;
     Ok(())
 }
 
-/// Returns the arguments of a node under the configured policy.
+/// Builds the arguments for starting a node with the configured policy.
 pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeArguments, UserError> {
     Ok(arguments(
         config,
@@ -286,7 +288,7 @@ pub(crate) fn arguments(
     }
 }
 
-/// Returns what opens the control store of a cluster or of the data directory, once it is needed.
+/// Returns a function that opens the control store of the cluster or data directory on first use.
 pub fn lazy_control(config: &Config) -> OpenControl {
     let dir = config.data.dir.clone();
     let open = move || -> Result<Arc<dyn ControlStore>, UserError> {
@@ -300,7 +302,7 @@ pub fn lazy_control(config: &Config) -> OpenControl {
             ));
         }
         let control = open_control(&dir)?;
-        // The default data directory is in the user's project. A file that is there already is the user's own.
+        // The default data directory is inside the user's project. Do not overwrite an existing `.gitignore`.
         let _ = File::create_new(dir.join(".gitignore"))
             .and_then(|mut file| io::Write::write_all(&mut file, b"/control.db*\n/.gitignore\n"));
         Ok(Arc::new(control))
@@ -316,7 +318,7 @@ pub fn lazy_control(config: &Config) -> OpenControl {
     })
 }
 
-/// Returns the MCP client that starts its servers with these programs.
+/// Builds an MCP client that starts its servers through `programs`.
 pub fn mcp_client(programs: Arc<dyn Programs>, config: &Config, control: OpenControl) -> mcp::client::Client {
     mcp::client::Client::new(mcp::client::Ports {
         programs,
@@ -328,8 +330,8 @@ pub fn mcp_client(programs: Arc<dyn Programs>, config: &Config, control: OpenCon
     })
 }
 
-/// The documents of a job, without what jobs of this data directory have written. A job without any is refused before
-/// it is submitted.
+/// Opens a job's input documents, excluding files generated by jobs of this data directory. A job without any documents
+/// is rejected before submission.
 pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, SourceError> {
     let mut inputs = spec.inputs.clone();
     for input in &mut inputs {
@@ -341,7 +343,8 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
         path: data_dir.display().to_string(),
         detail: problem.message,
     })?;
-    // Before the job is known to go on: a collection under way may have looked for open jobs already.
+    // Mark the uploads as in use before the job is known to be running: a garbage collection in progress may already
+    // have listed the open jobs.
     UploadFolder::mark(data_dir, inputs.iter().map(|input| input.path.as_path()));
     let sources = open_inputs(&inputs, SourceLimits::of(&spec.work), data_dir)?;
     Ok(Arc::new(match spec.workspace {
@@ -350,8 +353,8 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
     }))
 }
 
-/// Opens inputs with text extraction. The texts are held in the data directory if it exists, because the system's temporary
-/// folder may be read-only or in memory.
+/// Opens inputs with text extraction. Extracted text is stored in the data directory if it exists, because the system's
+/// temporary directory may be read-only or in memory.
 pub fn open_inputs(
     inputs: &[InputSpec],
     limits: SourceLimits,
@@ -362,12 +365,12 @@ pub fn open_inputs(
     Ok(FolderSources::open(inputs, limits)?.with_extractor(extractor(), &temporary))
 }
 
-/// Returns the extractor of PDF, Office and mail files.
+/// Returns the text extractor for PDF, Office and email files.
 pub(crate) fn extractor() -> Arc<dyn Extractor> {
     Arc::new(ChildExtractor::new())
 }
 
-/// Draws the id of a node that is about to start.
+/// Generates the ID of a node that is about to start.
 pub fn new_node_id(clock: &dyn Clock) -> NodeId {
     NodeId::new(clock.now().0, random())
 }

@@ -1,4 +1,4 @@
-//! The one way to start a node: for a command, a trial, a daemon or an application.
+//! The builder through which every node is started: for a command, a trial, a daemon or an application.
 
 use std::panic::resume_unwind;
 use std::path::Path;
@@ -30,21 +30,20 @@ use crate::services::traces::Traces;
 use crate::shares::Shares;
 use crate::{bundles, policy};
 
-/// The stores of a node in a cluster.
+/// The stores that a node shares with its cluster.
 pub(crate) struct SharedStores {
-    /// The journals for requests, which fail during an outage.
+    /// The journal handle for requests. Its operations fail during a database outage.
     pub(crate) prompt: Arc<dyn Engine>,
-    /// The journals for jobs, which wait for the end of an outage.
+    /// The journal handle for jobs. Its operations retry until an outage ends.
     pub(crate) patient: Arc<dyn Engine>,
-    /// The control rows.
     pub(crate) control: Arc<dyn ControlStore>,
-    /// Opens the inputs of jobs by their names.
+    /// Opens job inputs by name.
     pub(crate) open_sources: OpenSources,
-    /// The facts of all nodes, which wait for the end of an outage.
+    /// The archive of all nodes' facts. Its operations retry until an outage ends.
     pub(crate) facts: Arc<dyn FactArchive>,
 }
 
-/// The parts of a node that its daemon provides. The daemon also loads its holds and accounts.
+/// The parts of a node that its daemon provides. The daemon also loads the holds and budgets itself.
 pub(crate) struct DaemonParts {
     pub(crate) policy: Arc<LivePolicy>,
     pub(crate) node_id: NodeId,
@@ -54,8 +53,8 @@ pub(crate) struct DaemonParts {
     pub(crate) stores: Option<SharedStores>,
 }
 
-/// Starts a node on the caller's tokio runtime. By default it runs a command's jobs, under the holds of its data directory and
-/// the limits of its configuration.
+/// Starts a node on the caller's tokio runtime. By default the node runs the jobs of a single command, subject to the
+/// data directory's holds and the configured limits.
 pub struct NodeBuilder<'a> {
     config: &'a Config,
     trial_dir: Option<&'a Path>,
@@ -64,7 +63,6 @@ pub struct NodeBuilder<'a> {
     functions: ToolFunctions,
 }
 
-/// The stores of a node.
 struct Stores {
     prompt: Arc<dyn Engine>,
     of_jobs: Arc<dyn Engine>,
@@ -73,7 +71,6 @@ struct Stores {
 }
 
 impl<'a> NodeBuilder<'a> {
-    /// Prepares the node of a configuration.
     pub fn new(config: &'a Config) -> Self {
         Self {
             config,
@@ -84,8 +81,8 @@ impl<'a> NodeBuilder<'a> {
         }
     }
 
-    /// Stores the jobs and lessons in a temporary directory, and exports no traces. Holds, prices and downloaded models still
-    /// come from the configured directory.
+    /// Stores jobs and lessons in the temporary directory `dir`, and disables trace export. Holds, prices and
+    /// downloaded models still come from the configured directory.
     #[must_use]
     pub const fn trial_in(mut self, dir: &'a Path) -> Self {
         self.trial_dir = Some(dir);
@@ -103,12 +100,13 @@ impl<'a> NodeBuilder<'a> {
         self
     }
 
-    /// Opens the stores for this node alone, and starts it.
+    /// Opens the stores for exclusive use and starts the node.
     pub async fn start(self) -> Result<OwnNode, UserError> {
         self.start_with(|arguments| arguments).await
     }
 
-    /// Starts the node with other ports, for example to record its calls or to inject faults.
+    /// Like [`start`](Self::start), but lets `wrap` replace the node's ports, for example to record calls or inject
+    /// faults.
     pub async fn start_with(
         self,
         wrap: impl FnOnce(NodeArguments) -> NodeArguments,
@@ -119,7 +117,7 @@ impl<'a> NodeBuilder<'a> {
         let is_daemon = self.daemon.is_some();
         let parts = self.daemon.map_or_else(|| parts_of_command(real), Ok)?;
         let clock = parts.clock;
-        // Before any database is migrated.
+        // Must run before any database is migrated.
         boot::check_formats(&config)?;
         anthill_signals::facts::redact::mask_also(config.knowledge.masks()?);
         let (holds, restored_at) = stored_holds(real, is_daemon).await?;
@@ -197,7 +195,7 @@ impl<'a> NodeBuilder<'a> {
     }
 }
 
-/// Applies the holds and opens the accounts, before any job runs.
+/// Applies the holds and loads the budgets. Must be called before any job runs.
 async fn load_controls(shares: &Shares, holds: Vec<Hold>, policy: &LivePolicy) -> Result<(), UserError> {
     for hold in holds {
         shares.holds.set(hold);
@@ -206,7 +204,7 @@ async fn load_controls(shares: &Shares, holds: Vec<Hold>, policy: &LivePolicy) -
     Ok(shares.accounts.open().await?)
 }
 
-/// Returns where the tokens for MCP servers are. A trial uses those of the real data directory.
+/// Returns a function that opens the store of MCP server tokens. A trial uses the tokens of the real data directory.
 fn logins(config: &Config, cluster: Option<&SharedStores>) -> boot::mcp::client::OpenControl {
     match cluster.map(|shared| Arc::clone(&shared.control)) {
         Some(control) => Arc::new(move || Ok(Arc::clone(&control))),
@@ -225,7 +223,7 @@ fn parts_of_command(config: &Config) -> Result<DaemonParts, UserError> {
     })
 }
 
-/// Opens the journal and the knowledge at the same time, because both wait for the disk if their files are new.
+/// Opens the job and knowledge stores concurrently, because both block on the disk when their files are new.
 fn open_stores(
     config: &Config,
     shared: Option<&SharedStores>,
@@ -239,7 +237,8 @@ fn open_stores(
             let local = boot::open_store(config, Arc::clone(clock))?;
             (Arc::clone(&local) as _, Arc::clone(&local) as _, Some(local))
         };
-        // A process that was ending may have held the knowledge while this one waited for the journal.
+        // Retry on failure: an exiting process may still have had the knowledge store locked while this one waited for
+        // the job store.
         let knowledge = knowledge.join().unwrap_or_else(|panic| resume_unwind(panic));
         Ok(Stores {
             prompt,
@@ -250,7 +249,7 @@ fn open_stores(
     })
 }
 
-/// Returns the holds that a daemon has stored in its data directory, and when that was last restored.
+/// Returns the holds that a daemon stored in the data directory, and the time the directory was last restored.
 async fn stored_holds(config: &Config, is_daemon: bool) -> Result<(Vec<Hold>, Option<Timestamp>), UserError> {
     // A daemon loads them itself.
     if !is_daemon && let Some(control) = ControlDb::open_read_only(&config.data.dir)? {

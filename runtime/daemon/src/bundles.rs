@@ -1,4 +1,4 @@
-//! Bundles of this program: its own, those that lie in folders, and those that were pushed.
+//! Loads and validates built-in, directory and pushed bundles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -35,13 +35,13 @@ mod files;
 
 pub use archive::pack;
 
-/// The folder of a data directory in which the files of bundles are laid out for their programs.
+/// The subdirectory of the data directory into which bundle files are unpacked for their programs.
 pub(crate) const LAID_OUT: &str = "programs";
 
 /// The name of the built-in bundle that writes lessons.
 pub(crate) const LESSONS: &str = "anthill-lessons";
 
-/// The directory that stands for built-in bundles. It cannot exist.
+/// The placeholder parent directory of built-in bundles. No such directory can exist.
 const BUILT_IN: &str = "/dev/null";
 
 const CALL_FILES: [(&str, &str); 3] = [
@@ -53,7 +53,7 @@ const CALL_FILES: [(&str, &str); 3] = [
     ("roles/call.md", include_str!("../shipped/endpoint/roles/call.md")),
 ];
 
-/// The bundle that summarizes conversations.
+/// The name of the built-in bundle that summarizes conversations.
 pub(crate) const SUMMARY: &str = "anthill-summary";
 
 const SUMMARY_FILES: [(&str, &str); 3] = [
@@ -88,13 +88,13 @@ const LESSONS_FILES: [(&str, &str); 5] = [
     ),
 ];
 
-/// Where programs are looked for where nothing says so.
+/// The search path for programs if `PATH` is unset.
 const USUAL_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
 /// Maximum number of cached bundles.
 const OPENED_MAX: usize = 64;
 
-/// What a node over this data directory needs to know of bundles.
+/// Builds the bundle ports for a node on `data_dir`.
 pub fn ports(data_dir: &Path) -> BundlePorts {
     BundlePorts {
         usual: Bundle::clone(own().bundle()),
@@ -107,14 +107,14 @@ pub fn ports(data_dir: &Path) -> BundlePorts {
     }
 }
 
-/// Starts programs whose files it lays out in this data directory.
+/// Returns a program host that unpacks bundle files into `data_dir`.
 pub fn host(data_dir: &Path) -> Host {
-    // A program starts elsewhere, and must find its files all the same.
+    // Programs run in a different working directory, so the path must be absolute.
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     Host::new(data_dir.join(LAID_OUT), environment().clone()).hiding(data_dir)
 }
 
-/// Returns the directory of the packages of MCP servers. It is not in the data directory, which programs cannot read.
+/// Returns the directory of MCP server packages. It is outside the data directory, which programs cannot read.
 pub(crate) fn packages() -> PathBuf {
     let folder = |name| {
         environment()
@@ -127,7 +127,7 @@ pub(crate) fn packages() -> PathBuf {
         .join("anthill/mcp")
 }
 
-/// Returns a warning for each directory from which programs run files, but which is mounted `noexec`.
+/// Returns a warning for each directory that programs execute files from but that is mounted `noexec`.
 pub fn noexec_warnings(data_dir: &Path) -> Vec<String> {
     let temporary = environment().get("TMPDIR").map(PathBuf::from);
     let temporary = temporary.filter(|path| path.is_absolute());
@@ -159,23 +159,23 @@ fn environment() -> &'static BTreeMap<String, OsString> {
     static ENVIRONMENT: OnceLock<BTreeMap<String, OsString>> = OnceLock::new();
     ENVIRONMENT.get_or_init(|| {
         let mut environment = config::environment();
-        // A service may be started with none.
+        // A system service may be started without a `PATH`.
         let path = environment.entry("PATH".to_owned());
         path.or_insert_with(|| USUAL_PATH.into());
         environment
     })
 }
 
-/// Parts of roles that a program built on this crate has registered.
+/// Native role components registered by an application that embeds this crate.
 static REGISTERED: OnceLock<Natives> = OnceLock::new();
 
-/// Registers further parts of roles; before anything else, and once.
+/// Registers additional native role components. Call this once, before anything else; later calls are ignored.
 pub fn register(natives: Natives) {
-    // A second registration would come too late for bundles that were read already.
+    // A second registration would not apply to bundles that are already loaded.
     let _ = REGISTERED.set(natives);
 }
 
-/// The parts of roles that this program brings, and those that were registered.
+/// Returns the built-in and the registered native role components.
 pub fn natives() -> Natives {
     match REGISTERED.get() {
         Some(registered) => own_natives().with(registered),
@@ -183,7 +183,7 @@ pub fn natives() -> Natives {
     }
 }
 
-/// The parts of roles that this program brings. They see the documents of a job, and nothing else of the machine.
+/// Returns the built-in native role components. They can access a job's documents, but nothing else on the machine.
 fn own_natives() -> Natives {
     anthill_brief::natives()
         .role(JOIN, Join)
@@ -191,7 +191,7 @@ fn own_natives() -> Natives {
         .check(ANSWERS, Answers)
 }
 
-/// The program's own bundle, for jobs that name none.
+/// Returns the default bundle, used by jobs that specify none.
 pub fn own() -> &'static Arc<Roles> {
     static OWN: OnceLock<Arc<Roles>> = OnceLock::new();
     OWN.get_or_init(|| {
@@ -201,7 +201,7 @@ pub fn own() -> &'static Arc<Roles> {
     })
 }
 
-/// The roles that work on a job, which is yet to be submitted.
+/// Returns the roles for a job that has not been submitted yet.
 pub fn of_job(spec: &JobSpec) -> Result<Arc<Roles>, UserError> {
     match &spec.bundle {
         Some(BundleRef::Folder(path)) => borrowed(path).cloned().map_or_else(|| open(path), Ok),
@@ -209,11 +209,11 @@ pub fn of_job(spec: &JobSpec) -> Result<Arc<Roles>, UserError> {
     }
 }
 
-/// A bundle as it was last opened at some path.
+/// The bundle that was last loaded from a path.
 struct Opened {
     /// The digest of its files.
     content: Digest,
-    /// The programs that it needs on the machine.
+    /// The programs that it requires to be installed.
     installed: BTreeSet<String>,
     roles: Arc<Roles>,
 }
@@ -227,15 +227,15 @@ fn built_in_files(name: &str) -> Option<&'static [(&'static str, &'static str)]>
     }
 }
 
-/// Returns the path that stands for the built-in bundle with this name, if there is one.
+/// Returns the placeholder path of the built-in bundle `name`, if there is one.
 pub(crate) fn built_in(name: &str) -> Option<PathBuf> {
     built_in_files(name).map(|_| Path::new(BUILT_IN).join(name))
 }
 
-/// A daemon's bundle, under the name by which the job of this command refers to it.
+/// A bundle obtained from a daemon, and the name by which this command's job refers to it.
 static BORROWED: OnceLock<(PathBuf, Arc<Roles>)> = OnceLock::new();
 
-/// Makes a daemon's bundle known to a command under its name, so that the command can check a job and write its result.
+/// Registers a daemon's bundle under `name`, so that a command can validate a job and write its result.
 pub fn borrow(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
     let roles =
         Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
@@ -243,7 +243,7 @@ pub fn borrow(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Returns the daemon's bundle that was made known under this name.
+/// Returns the daemon's bundle that was registered under `name`.
 pub fn borrowed(name: &Path) -> Option<&'static Arc<Roles>> {
     BORROWED
         .get()
@@ -251,9 +251,10 @@ pub fn borrowed(name: &Path) -> Option<&'static Arc<Roles>> {
         .map(|(_, roles)| roles)
 }
 
-/// The bundle of a folder, or one that was pushed; refused with the first thing that is wrong with it.
+/// Loads a bundle from a directory, or one that was pushed. If it is invalid, the error reports its first problem.
 ///
-/// Its files are read on every call, so an edit applies at once. They are parsed and checked only when they have changed.
+/// The files are read on every call, so edits apply immediately. They are parsed and validated only when they have
+/// changed.
 pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
     static OPENED: Mutex<BTreeMap<PathBuf, Arc<Opened>>> = Mutex::new(BTreeMap::new());
     let lock = || OPENED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -310,7 +311,7 @@ pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
     Ok(roles)
 }
 
-/// Reads a bundle that also has an application's tools, from these files or else from its directory.
+/// Loads a bundle and adds an application's tools to it. Reads the directory at `path` unless `files` is given.
 pub(crate) fn with_tools(
     path: &Path,
     files: Option<Files>,
@@ -322,7 +323,8 @@ pub(crate) fn with_tools(
     Ok((reading.bundle, reading.files))
 }
 
-/// The same as [`open`] for a caller that knows it by a name. What is wrong with the operator's files is told to the owner alone.
+/// Like [`open`], but for a caller that refers to the bundle by name. Only the owner is shown the details of problems
+/// in the operator's files.
 pub(crate) fn open_for(caller: &Caller, name: &str, path: &Path) -> Result<Arc<Roles>, UserError> {
     open(path).map_err(|problem| {
         if caller.is_owner {
@@ -334,7 +336,7 @@ pub(crate) fn open_for(caller: &Caller, name: &str, path: &Path) -> Result<Arc<R
     })
 }
 
-/// Refuses a bundle with the first of its flaws.
+/// Fails with the first of `flaws`, if there are any.
 fn demand_flawless(named: &str, flaws: &[Flaw]) -> Result<(), UserError> {
     let Some((flaw, others)) = flaws.split_first() else {
         return Ok(());
@@ -353,7 +355,7 @@ pub fn valid_files(path: &Path) -> Result<Files, UserError> {
     files_of(path)
 }
 
-/// Everything that is wrong with the bundle of a folder, its plans included.
+/// Reads the bundle in a directory and collects all of its problems, including those in its plans.
 pub fn read(path: &Path) -> Result<Reading, UserError> {
     let (files, omitted) = files::files_and_omissions(path)?;
     let mut reading = read_folder(path, &files);
@@ -361,7 +363,7 @@ pub fn read(path: &Path) -> Result<Reading, UserError> {
     Ok(reading)
 }
 
-/// Reads the MCP servers of a folder and its lock file, which may be missing. Other problems of the bundle do not matter.
+/// Reads a directory's MCP servers and its optional lock file. Problems elsewhere in the bundle are ignored.
 pub fn read_servers(path: &Path) -> Result<(Reading, Lock), UserError> {
     if !path.join(SERVERS).is_file() {
         let message = format!(
@@ -384,7 +386,7 @@ pub fn read_servers(path: &Path) -> Result<(Reading, Lock), UserError> {
     Ok((reading, serde_json::from_str(&lock).unwrap_or_default()))
 }
 
-/// Returns the warnings about the agent files among some roles of the bundle in a folder.
+/// Returns the warnings about the agent files that define any of `roles` in the bundle at `path`.
 pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<Flaw> {
     let agents: Vec<_> = roles.iter().filter(|role| role.spec.verbatim).collect();
     if agents.is_empty() {
@@ -399,7 +401,7 @@ pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<Flaw> {
     reading.warnings
 }
 
-/// Returns the warnings about the written plans of the bundle in a folder, if one of them skips a role's checks.
+/// Returns the warnings for the plan files of the bundle at `path`, if any plan skips a role's checks.
 pub fn plan_warnings(path: &Path, bundle: &Bundle) -> Vec<Flaw> {
     let mut unreviewed = bundle
         .plans
@@ -437,7 +439,7 @@ fn read_files(files: &Files, known: &Known) -> Reading {
 }
 
 fn with_plan_flaws(mut reading: Reading) -> Reading {
-    // Where a role or a plan could not be read, the job that names it is not to blame.
+    // Skip this if a role or plan failed to parse, because references to it would be reported as errors too.
     if !reading.is_partial
         && let Ok(roles) = Roles::new(Arc::new(reading.bundle.clone()))
     {
@@ -447,7 +449,7 @@ fn with_plan_flaws(mut reading: Reading) -> Reading {
     reading
 }
 
-/// The tools that every bundle has.
+/// Returns the tools that are available to every bundle.
 pub(crate) fn node_tools() -> &'static [ToolSpec] {
     static SPECS: OnceLock<Vec<ToolSpec>> = OnceLock::new();
     SPECS.get_or_init(|| {
@@ -459,7 +461,7 @@ pub(crate) fn node_tools() -> &'static [ToolSpec] {
     })
 }
 
-/// What bundles can name of this program.
+/// Returns the native components, tools and programs that a bundle may refer to.
 fn known() -> Known {
     Known {
         natives: natives().names(),
@@ -474,9 +476,9 @@ pub(crate) fn has_program(name: &str) -> bool {
     Host::has(name, environment().get("PATH"))
 }
 
-/// Why plans of a bundle could not be carried out by its roles.
+/// Returns the problems that prevent the bundle's roles from executing its plans.
 fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) -> Vec<Flaw> {
-    // A plan of a bundle is held to nothing that a job says, but for the documents that it may have.
+    // Plans are validated against a placeholder job, which only sets the number of documents.
     const DOCUMENTS: usize = 2;
     let Ok(spec) = serde_json::from_value::<JobSpec>(serde_json::json!({ "name": "check", "goal": "check" }))
     else {
@@ -485,7 +487,7 @@ fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) 
     let all = &roles.bundle().plans;
     let flaws = all.iter().flat_map(|(name, plan)| {
         let flaws = if roles.bundle().is_part(name) {
-            // The rest is checked within the plan that uses it: there it is given what it works on.
+            // The rest is validated as part of the parent plan, which supplies the inputs.
             planner::expand(plan, roles.bundle()).1
         } else {
             planner::validate(plan, &spec, roles, DOCUMENTS)
@@ -503,7 +505,7 @@ fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) 
     flaws.collect()
 }
 
-/// A bundle by the body that was kept of it.
+/// Decodes a pushed bundle from its stored blob.
 pub(crate) fn bundle_of(body: &Blob) -> Result<Bundle, UserError> {
     Ok(stored::decode_json("a pushed bundle", body.bytes())?)
 }

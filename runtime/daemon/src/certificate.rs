@@ -1,8 +1,9 @@
-//! The certificate of a daemon, from the files that the configuration names.
+//! Loads and reloads the daemon's TLS certificate.
 //!
-//! Other programs renew certificates, and tell no one. So the files are read again once a minute and whenever the configuration
-//! is; what cannot be used changes nothing and is told. To be notified by the system was rejected: such files are often links
-//! in folders that are mounted or exchanged as a whole.
+//! External programs renew certificates without notice, so the files are re-read once a minute and on every
+//! configuration reload. Unusable files are reported and the current certificate stays in use. File system
+//! notifications are not used, because these files are often links in directories that are mounted or swapped as a
+//! whole.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,42 +20,40 @@ use crate::config::TlsConfig;
 use crate::read_file::{self, Bound};
 use crate::words;
 
-/// How often the files are read.
 const LOOK_EVERY: Duration = Duration::from_mins(1);
 
-/// Most bytes of each of the two files.
+/// Maximum size of the certificate file and of the key file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Days before the end of a certificate from which on it is warned of.
+/// The number of days before expiry at which warnings start.
 const WARNING_DAYS: u64 = 14;
 
-/// Milliseconds of a day.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// The certificate that callers are shown. Clones are the same.
+/// The certificate that the daemon presents to clients. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct DaemonCertificate {
-    /// How connections are encrypted with it.
+    /// The TLS server configuration that uses this certificate.
     pub(crate) tls: ServerTls,
     clock: Arc<dyn Clock>,
     state: Arc<Mutex<State>>,
 }
 
-/// What is known of the files.
+/// The configured files and the result of the last reload.
 struct State {
     files: TlsConfig,
-    /// Why they cannot be used, as it was told; nothing where they can.
+    /// The last reported reason why the files are unusable, or `None` if they are usable.
     problem: Option<UserError>,
 }
 
-/// A certificate with the files that it came from.
+/// A loaded certificate and the files that it came from.
 pub(crate) struct Renewal {
     files: TlsConfig,
     certificate: Certificate,
 }
 
 impl DaemonCertificate {
-    /// Reads the files for a daemon that starts.
+    /// Loads the certificate at startup.
     pub(crate) fn open(files: TlsConfig, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
         let certificate = certificate_of(&files, clock.now())?;
         Ok(Self {
@@ -64,8 +63,10 @@ impl DaemonCertificate {
         })
     }
 
-    /// Reads files that are to count from now on. They do when the answer is taken. Nothing is read anew where the certificate in use
-    /// has ended and its files are the same: callers see that end, its warning stands, and other settings need not wait.
+    /// Reads `files` for a configuration reload. Nothing changes until the result is applied.
+    ///
+    /// Returns `None` if the certificate has expired and the paths are unchanged, so that it does not block other
+    /// settings from reloading. Clients still see the expiry, and its warning remains.
     pub(crate) fn read(&self, files: &TlsConfig) -> Result<Option<Renewal>, UserError> {
         match certificate_of(files, self.clock.now()) {
             Err(problem) if problem.code == &codes::CERTIFICATE_ENDED && self.state().files == *files => {
@@ -78,7 +79,7 @@ impl DaemonCertificate {
         }
     }
 
-    /// Shows callers what was read. Answers whether it is another certificate.
+    /// Starts serving a loaded certificate. Returns whether it differs from the previous one.
     pub(crate) fn take(&self, renewal: Renewal) -> bool {
         let mut state = self.state();
         *state = State {
@@ -88,25 +89,25 @@ impl DaemonCertificate {
         self.tls.renew(renewal.certificate)
     }
 
-    /// Takes over what other programs renew, as long as the daemon runs.
+    /// Polls the files for renewals for as long as the daemon runs.
     pub(crate) async fn follow(self) {
         let mut rounds = time::interval(LOOK_EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             rounds.tick().await;
             let certificate = self.clone();
-            // Had it panicked, the log would say so, and the next round tries again.
+            // A panic is already logged, and the next tick tries again.
             let _ = tokio::task::spawn_blocking(move || certificate.look()).await;
         }
     }
 
-    /// Reads the files, and tells once what is wrong with them.
+    /// Reloads the files. A persistent problem is logged only once.
     fn look(&self) {
         let files = self.state().files.clone();
         let read = certificate_of(&files, self.clock.now());
         let mut state = self.state();
         if state.files != files {
-            // The configuration has named others in between, and they count already.
+            // A configuration reload has switched to other files in the meantime.
             return;
         }
         match read {
@@ -124,7 +125,7 @@ impl DaemonCertificate {
         }
     }
 
-    /// What its operator has to see to.
+    /// Returns warnings for the operator about expiry or unusable files.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let ending = ending(self.tls.ends(), self.clock.now());
         let problem = self.state().problem.as_ref().map(ToString::to_string);
@@ -136,7 +137,7 @@ impl DaemonCertificate {
     }
 }
 
-/// What is said of a certificate that ends soon, or has ended.
+/// Returns a warning if a certificate has expired or is about to.
 fn ending(ends: Timestamp, now: Timestamp) -> Option<String> {
     let left = ends.0.saturating_sub(now.0);
     let when = words::moment(ends);
@@ -151,7 +152,7 @@ fn ending(ends: Timestamp, now: Timestamp) -> Option<String> {
     })
 }
 
-/// Reads a certificate and its key, and refuses what no caller would trust.
+/// Reads a certificate and its key, and rejects one that no client would trust.
 fn certificate_of(files: &TlsConfig, now: Timestamp) -> Result<Certificate, UserError> {
     let TlsConfig { certificate, key } = files;
     read_file::demand_private(key, &codes::CERTIFICATE_INVALID)?;

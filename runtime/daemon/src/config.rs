@@ -1,10 +1,12 @@
-//! The configuration: `config/anthill.toml` holds every key with its default and its reason.
+//! Configuration loading and validation. `config/anthill.toml` documents every key and its default.
 //!
-//! What stands on the command line or in the environment goes above the file, and the file above the defaults. No file
-//! is read unless `--config` or `ANTHILL_CONFIG` names one: a file that is picked up from the current folder could
-//! send a key to a stranger's base URL. This is the one module that reads the environment itself; flags with a
-//! variable of their own (`ANTHILL_DATA_DIR`) are read by clap. A variable that is set to nothing counts as unset
-//! everywhere: that is how a shell or a service file switches one off.
+//! Flags and environment variables override the file, which overrides the defaults. A file is read only if `--config`
+//! or `ANTHILL_CONFIG` names it, because a file picked up from the current directory could send an API key to an
+//! untrusted base URL.
+//!
+//! This is the only module that reads the environment directly; clap reads the variables that back a flag, such as
+//! `ANTHILL_DATA_DIR`. An empty variable always counts as unset, since that is how shells and service files disable
+//! one.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -50,7 +52,7 @@ pub use traces::{ExportOptions, Sampler, TracesConfig, traceparent};
 pub use triggers::{Overlap, Schedule, SignatureForm, TriggerConfig};
 pub use webhooks::{EventType, MessageForm, WebhookConfig};
 
-/// Where a daemon answers questions on its health where no address for metrics is given.
+/// The port of the health endpoint if no metrics address is configured.
 const HEALTH_PORT: u16 = 7701;
 
 /// Configuration of anthill.
@@ -122,27 +124,24 @@ pub enum LogFormat {
     Json,
 }
 
-/// What was said on the command line (or in the variable of a flag) and goes above the file.
+/// Settings from flags, or their environment variables, that override the configuration file.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
-    /// The data directory.
     pub data_dir: Option<PathBuf>,
-    /// The log's filter.
+    /// The log filter.
     pub log: Option<String>,
-    /// The log's format.
     pub log_format: Option<LogFormat>,
-    /// Where to serve metrics.
     pub metrics_addr: Option<String>,
-    /// The policy's rules file.
+    /// The policy rules file.
     pub policy: Option<PathBuf>,
-    /// The database of a cluster.
+    /// The URL of a cluster's database.
     pub store: Option<DatabaseUrl>,
-    /// The address of the node's fleet links.
+    /// The address at which the fleet reaches this node.
     pub node_address: Option<String>,
 }
 
 impl Config {
-    /// Reads the file if one is named, puts the overrides above it, and checks the values.
+    /// Reads the file if one is given, applies the overrides, and validates the result.
     pub fn load(file: Option<&Path>, overrides: Overrides) -> Result<Self, UserError> {
         let mut config = match file {
             Some(path) => Self::read(path)?,
@@ -156,7 +155,7 @@ impl Config {
     fn read(path: &Path) -> Result<Self, UserError> {
         let loaded = document::load(path, &codes::CONFIG_INVALID);
         let mut config: Self = loaded.map_err(|problem| match problem.code.id {
-            // A file that does not parse is a matter of the configuration here, not of the job file.
+            // Report a syntax error under the configuration's error code, not the job file's.
             id if id == codes::SPEC_SYNTAX.id => UserError::new(&codes::CONFIG_INVALID, problem.message),
             _ => problem,
         })?;
@@ -233,7 +232,7 @@ impl Config {
         self.serve.check()
     }
 
-    /// Where a daemon tells of its health and its metrics. It asks for no key there, so only this machine may reach the
+    /// Returns the address of the health and metrics endpoints. They are unauthenticated, so it must be a loopback
     /// address.
     pub fn health_socket(&self) -> Result<SocketAddr, UserError> {
         let usual = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), HEALTH_PORT);
@@ -251,7 +250,7 @@ impl Config {
 }
 
 impl TelemetryConfig {
-    /// The address to serve metrics on, if any. `:9464` means the loopback address.
+    /// Returns the metrics address, if any. A bare port such as `:9464` means loopback.
     pub fn metrics_socket(&self) -> Result<Option<SocketAddr>, UserError> {
         let Some(text) = &self.metrics_addr else {
             return Ok(None);
@@ -265,7 +264,7 @@ impl TelemetryConfig {
     }
 }
 
-/// An address to listen at; `:9464` means the loopback address.
+/// Parses a listen address. A bare port such as `:9464` means loopback.
 fn address(text: &str) -> Option<SocketAddr> {
     match text.strip_prefix(':') {
         Some(port) => {
@@ -276,7 +275,7 @@ fn address(text: &str) -> Option<SocketAddr> {
     }
 }
 
-/// Whether a variable is set to nothing, which means that it is not set.
+/// Whether an environment variable is set but empty, which is treated as unset.
 #[expect(
     clippy::disallowed_methods,
     reason = "this module is the one that reads the environment"
@@ -285,7 +284,7 @@ pub fn is_set_to_nothing(variable: &OsStr) -> bool {
     std::env::var_os(variable).is_some_and(|value| value.is_empty())
 }
 
-/// The variables of the environment, for programs that are given some of them by name.
+/// Returns all environment variables, for programs that inherit some of them by name.
 #[expect(
     clippy::disallowed_methods,
     reason = "this module is the one that reads the environment"
@@ -295,8 +294,8 @@ pub fn environment() -> BTreeMap<String, OsString> {
     named.collect()
 }
 
-/// Looks up a key in the environment: in this variable, or in the file that the variable `NAME_FILE` names, as containers and
-/// service managers hand secrets over.
+/// Reads a secret from the environment variable `NAME`, or else from the file named by `NAME_FILE`, which is how
+/// containers and service managers pass secrets.
 #[expect(
     clippy::disallowed_methods,
     reason = "this module is the one that reads the environment"

@@ -1,7 +1,6 @@
-//! The levels at which the work of tenants goes on by itself: a daemon looks at each of them again and again, and the rule of
-//! `serve.degrade` decides.
+//! Automatic degradation: the daemon periodically samples each tenant's load and applies the `serve.degrade` rule.
 //!
-//! These levels are written down nowhere: the next daemon finds out by itself how its tenants are.
+//! These degradation levels are not persisted; a restarted daemon derives them from its own measurements.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +16,9 @@ use tracing::warn;
 use crate::config::LiveConfig;
 use crate::shares::Shares;
 
-/// How often the tenants are looked at.
 const ROUND: Duration = Duration::from_secs(5);
 
-/// Sets the levels of tenants for as long as their node is at work.
+/// Adjusts the tenants' degradation levels for as long as the node runs.
 pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<Shares>, clock: Arc<dyn Clock>) {
     let mut rounds = time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -47,7 +45,8 @@ pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<Shares>, clock: Arc<
     }
 }
 
-/// How the tenants are that wait or have called something since the last look.
+/// Returns the longest queue wait and the call counts of each tenant that is waiting or has made calls since the last
+/// sample. Resets the call counts.
 fn figures(shares: &Shares) -> BTreeMap<TenantId, Figures> {
     let calls = shares.levels.take_calls().into_iter();
     let mut figures: BTreeMap<TenantId, Figures> = calls

@@ -1,7 +1,7 @@
-//! Reads the files that people write: job file and configuration.
+//! Loads hand-written job files and configuration files.
 //!
-//! The format follows the file's extension, `.json` or `.toml`; another file, such as a pipe, is JSON where it begins with
-//! a brace, which no TOML does.
+//! The extension, `.json` or `.toml`, determines the format. Any other file, such as a pipe, is parsed as JSON if it
+//! starts with a brace, which TOML never does.
 
 use std::path::Path;
 
@@ -12,10 +12,10 @@ use serde::de::DeserializeOwned;
 
 use crate::read_file;
 
-/// Most bytes of a file that is written by hand.
+/// Maximum size of a hand-written file.
 pub const BYTES_MAX: u64 = 1024 * 1024;
 
-/// Reads a value from a file that a person wrote; `unreadable` is the code of a file that cannot be read at all.
+/// Reads and parses a hand-written file. `unreadable` is the error code to use if the file cannot be read.
 pub fn load<T: DeserializeOwned>(path: &Path, unreadable: &'static Code) -> Result<T, UserError> {
     let text = read_file::text(path, BYTES_MAX).map_err(|error| error.of(path, unreadable))?;
     let parsed = match Format::of(path, &text) {

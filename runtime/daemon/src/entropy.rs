@@ -1,6 +1,6 @@
-//! The operating system's randomness.
+//! Random numbers from the operating system.
 
-/// Sixteen random bytes.
+/// Returns 128 random bits.
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the edge at which chance is drawn"

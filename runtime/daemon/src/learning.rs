@@ -1,9 +1,11 @@
-//! What the node knows from the start, and the knowledge of a data directory without a node.
+//! The built-in signals that a node starts with.
 //!
-//! Strategies of the built-in provider are signals like any other, and have to prove themselves. What they were worth on
-//! documents of the program's own is a prior of limited weight, so that the first job of a fresh data directory reads as
-//! well as is known; `knowledge.shipped` switches it off. Shapes of a plan are not among them: a job that asks for `auto`
-//! gets what is documented, until another shape is contributed for jobs of its kind and it has helped.
+//! The built-in provider's strategies are ordinary signals and must earn their ranking. Their measured scores on
+//! anthill's own documents serve as a prior of limited weight, so that the first job in a new data directory uses the
+//! best known strategy; `knowledge.shipped` turns this off.
+//!
+//! Plan shapes are not included: a job that requests `auto` gets the documented shape until another one has been
+//! contributed for its kind of job and has proved useful.
 
 use anthill_brief::extract::STRATEGIES;
 use anthill_contracts::knowledge::signal::{Polarity, SignalBody, Trigger};
@@ -11,13 +13,13 @@ use anthill_knowledge::Builtin;
 use anthill_signals::base::{SHIPPED_RUNS_MAX, Shipped};
 use serde::Deserialize;
 
-/// What was measured of the strategies, each for each kind of document; a test measures again and compares.
+/// The measured score of each strategy for each kind of document. A test repeats the measurements and compares them.
 const EVIDENCE: &str = include_str!("../shipped/evidence.json");
 
-/// Runs that each measure is worth: a user's documents outweigh it within a job or two.
+/// The weight of each measurement, in runs. A user's documents outweigh it within a job or two.
 const MEASURED_RUNS: u16 = SHIPPED_RUNS_MAX;
 
-/// One measure.
+/// The score of one strategy on one kind of document.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Measure {
@@ -25,13 +27,13 @@ struct Measure {
     strategy: String,
     /// The kind of document.
     kind: String,
-    /// How many documents it was measured on.
+    /// The number of documents measured.
     documents: u16,
-    /// Their mean score, in thousandths.
+    /// The mean score, in thousandths.
     score_milli: i16,
 }
 
-/// What every program of this version knows from the start; with `measured` also what its strategies are worth.
+/// Returns the built-in signals. If `measured` is set, they include the shipped measurements.
 pub fn builtins(measured: bool) -> Vec<Builtin> {
     let table: Vec<Measure> = if measured {
         serde_json::from_str(EVIDENCE).expect("a test reads the file that the program is built with")
@@ -52,7 +54,7 @@ pub fn builtins(measured: bool) -> Vec<Builtin> {
     strategies.collect()
 }
 
-/// What a strategy adds in each kind of document, against the mean of all strategies there.
+/// Returns a strategy's gain over the mean of all strategies, for each kind of document.
 fn gains(measures: &[Measure], strategy: &str) -> Vec<Shipped> {
     let own = measures.iter().filter(|measure| measure.strategy == strategy);
     own.filter(|measure| measure.documents > 0)

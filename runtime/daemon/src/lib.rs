@@ -1,6 +1,6 @@
-//! The composition root: configuration, the builder of a node, the Rust library, the application services and telemetry.
+//! The composition root: configuration, the node builder, the Rust library API, the application services and telemetry.
 //!
-//! It may depend on every crate except the command line, and knows nothing of terminals.
+//! This crate may depend on every crate except the CLI, and contains no terminal code.
 
 mod booked_embedder;
 pub mod boot;

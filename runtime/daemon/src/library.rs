@@ -1,4 +1,5 @@
-//! anthill inside a Rust application: a node that runs the application's agents and tools, and resumes its own jobs.
+//! The API for embedding anthill in a Rust application: a node that runs the application's agents and tools, and
+//! resumes its own jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -47,10 +48,10 @@ pub use tool::Tool;
 /// The submitter of an application's jobs.
 const SUBMITTER: &str = "application";
 
-/// Most characters of an input that become its job's goal, by which lessons are found.
+/// Maximum number of input characters used as the job's goal, which is the query for recalling lessons.
 const GOAL_CHARS_MAX: usize = 4000;
 
-/// A node in this process, with its own data directory. Call [`Self::shutdown`] to release that.
+/// An in-process node with its own data directory. Call [`Self::shutdown`] to release the directory.
 pub struct Runtime {
     node: OwnNode,
     jobs: JobService,
@@ -60,7 +61,7 @@ pub struct Runtime {
     driver: JoinSet<()>,
 }
 
-/// The parts of a [`Runtime`].
+/// A builder for a [`Runtime`].
 #[must_use]
 pub struct Builder {
     data_dir: PathBuf,
@@ -80,7 +81,7 @@ impl Builder {
         self
     }
 
-    /// Sets the model of the jobs that name none, such as `openai/gpt-5`.
+    /// Sets the default model for jobs, such as `openai/gpt-5`.
     pub fn model(mut self, name: &str) -> Self {
         self.model = Some(name.to_owned());
         self
@@ -92,7 +93,7 @@ impl Builder {
         self
     }
 
-    /// Adds an agent. It also runs the roles of this name that a bundle assigns to a worker.
+    /// Adds an agent. It also runs any role of the same name that a bundle assigns to a worker.
     pub fn agent<Input: DeserializeOwned + Send + 'static>(
         mut self,
         name: &str,
@@ -102,14 +103,14 @@ impl Builder {
         self
     }
 
-    /// Lets the agent `lead` call the tool `delegate` with these agents as roles, and sets how it supervises them.
+    /// Allows the agent `lead` to delegate to `members` through the `delegate` tool, and sets how it supervises them.
     pub fn team(mut self, lead: &str, members: &[&str], supervision: Supervision) -> Self {
         let members = members.iter().map(|member| (*member).to_owned()).collect();
         self.teams.insert(lead.to_owned(), (members, supervision));
         self
     }
 
-    /// Sets how long an agent's own code and steps may run between two starts of it. The default is an hour.
+    /// Sets how long an agent's own code and steps may run each time the agent is started. The default is one hour.
     pub const fn seconds_max(mut self, seconds_max: u32) -> Self {
         self.worker.seconds_max = seconds_max;
         self
@@ -131,7 +132,7 @@ impl Builder {
                 "an application cannot join a cluster: remove `cluster.store`",
             ));
         }
-        // Without a daemon's key in the directory, the controls were this application's, which may drop them.
+        // If the directory has no daemon key, the earlier controls were this application's own, so it may remove them.
         if let Some(control) = policy::missing(&config).filter(|_| config.data.dir.join("admin.key").exists())
         {
             let message = format!(
@@ -178,7 +179,7 @@ impl Builder {
                 drain: config.serve.drain.duration(),
             }),
             Err(problem) => {
-                // The first problem is the one to report.
+                // Report the original error rather than one from closing.
                 let _ = node.close().await;
                 Err(problem)
             }
@@ -187,7 +188,7 @@ impl Builder {
 }
 
 impl Runtime {
-    /// Prepares a runtime that stores its jobs and lessons in this directory.
+    /// Returns a builder for a runtime that stores its jobs and lessons in `data_dir`.
     pub fn builder(data_dir: impl Into<PathBuf>) -> Builder {
         Builder {
             data_dir: data_dir.into(),
@@ -206,7 +207,7 @@ impl Runtime {
         self.submit_with(agent, input, |_| {}).await
     }
 
-    /// Like [`Self::submit`], after `change` has set a budget, another field of the job, or an idempotency `key`.
+    /// Like [`Self::submit`], but `change` can first set a budget, another field of the job, or an idempotency `key`.
     pub async fn submit_with(
         &self,
         agent: &str,
@@ -238,32 +239,34 @@ impl Runtime {
         serde_json::from_value(json!({ "name": agent, "bundle": bundles::path_of(agent) })).map_err(invalid)
     }
 
-    /// Returns the settings of a conversation with an agent whose input is a `String`.
+    /// Returns the settings for a conversation with `agent`, whose input type must be `String`.
     pub fn conversation_settings(&self, agent: &str) -> Result<ConversationSettings, UserError> {
         self.job_of(agent).map(ConversationSettings::new)
     }
 
-    /// Returns all operations on conversations, such as to send a message and to watch for its reply.
+    /// Returns the conversation API, for example to send a message and watch for its reply.
     pub fn conversations(&self) -> Arc<dyn Conversations> {
         self.conversations.of(&Caller::owner())
     }
 
-    /// Returns a job by its ID, which may be from an earlier process.
+    /// Returns a handle to a job, which may have been submitted by an earlier process.
     pub fn job(&self, job_id: JobId) -> Job {
         Job::new(job_id, self.jobs.clone())
     }
 
-    /// Returns all reads of jobs, such as lists, steps and the effect ledger.
+    /// Returns the API for reading jobs, such as job lists, steps and the effect ledger.
     pub fn reads(&self) -> Arc<dyn JobReads> {
         self.jobs.reads(&Caller::owner())
     }
 
-    /// Returns all operations on jobs, such as to submit one for a bundle, to resolve a write in doubt or to give a verdict.
+    /// Returns the API for controlling jobs, for example to submit a job for a bundle, resolve a write in doubt or give
+    /// a verdict.
     pub fn control(&self) -> Arc<dyn JobControl> {
         self.jobs.control(&Caller::owner())
     }
 
-    /// Lets calls in flight finish for up to `serve.drain`, pauses the jobs until the next start, and releases the data directory.
+    /// Waits up to `serve.drain` for in-flight calls, pauses the jobs until the next start, and releases the data
+    /// directory.
     pub async fn shutdown(mut self) -> Result<(), UserError> {
         self.driver.shutdown().await;
         self.jobs.drain(self.drain).await;
@@ -293,9 +296,9 @@ async fn open_jobs(
     Ok((jobs, conversations))
 }
 
-/// Admits every job, with a submitter so that it is resumed after a restart.
+/// Admits every job, and sets its submitter so that it is resumed after a restart.
 struct OfApplication {
-    /// The model of jobs that name none.
+    /// The default model for jobs.
     model: Option<ModelName>,
 }
 
@@ -305,7 +308,8 @@ impl Admission for OfApplication {
         if spec.model == ModelName::default() {
             match &self.model {
                 Some(model) => spec.model = model.clone(),
-                // The default model only extracts sentences, so its response to a prompt would be wrong without an error.
+                // The built-in default model only extracts sentences, so it would silently give wrong responses to a
+                // prompt.
                 None if bundles::is_of_agent(&spec) => {
                     spec.params.insert(context::NO_MODEL.to_owned(), true.into());
                 }

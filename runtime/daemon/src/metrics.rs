@@ -1,4 +1,4 @@
-//! The metrics of the process itself: its main loop, its disk, and what the system says of it.
+//! The daemon's metrics: its main loop, disk, automation, leases and operating system statistics.
 
 mod process;
 
@@ -13,17 +13,18 @@ use rustix::fs::statvfs;
 use tokio::runtime::Handle;
 use tokio::time::{self, MissedTickBehavior};
 
-/// Tasks of the main runtime that have not ended. One that grows with the jobs that were done shows tasks without an owner.
+/// Live tasks in the main runtime. Growth with the number of completed jobs indicates leaked tasks.
 pub const TASKS: &str = "anthill_daemon_tasks";
-/// 1 while `/readyz` says yes.
+/// 1 while `/readyz` reports ready.
 pub const READY: &str = "anthill_daemon_ready";
-/// Time since the main loop has last turned.
+/// Time since the last tick of the main loop.
 pub const LOOP_AGE_SECONDS: &str = "anthill_daemon_loop_age_seconds";
 /// Panics in the process.
 pub const PANICS: &str = "anthill_daemon_panics_total";
-/// Room on the disk of the data directory.
+/// Free space on the data directory's disk.
 pub const FREE_DISK_BYTES: &str = "anthill_daemon_free_disk_bytes";
-/// Spans of jobs by what has become of them at the collector of traces: `sent`, `refused`, or `delayed` because it was away.
+/// Job spans exported to the trace collector, by `outcome`: `sent`, `refused`, or `delayed` because the collector was
+/// unavailable.
 pub const SPANS: &str = "anthill_daemon_spans_total";
 /// Attempts to deliver a webhook, by `outcome`.
 pub const WEBHOOKS: &str = "anthill_daemon_webhook_deliveries_total";
@@ -31,7 +32,7 @@ pub const WEBHOOKS: &str = "anthill_daemon_webhook_deliveries_total";
 pub const TRIGGERS: &str = "anthill_daemon_trigger_events_total";
 /// Messages of conversations, by `outcome`.
 pub const MESSAGES: &str = "anthill_daemon_conversation_messages_total";
-/// Rollouts that are active.
+/// Active rollouts.
 pub const ROLLOUTS: &str = "anthill_daemon_active_rollouts";
 /// Rollouts that have ended, by `outcome`.
 pub const ROLLOUT_ENDS: &str = "anthill_daemon_ended_rollouts_total";
@@ -43,26 +44,25 @@ pub const SETTINGS_DIFFERING: &str = "anthill_daemon_differing_settings";
 pub const BUILD_INFO: &str = "anthill_daemon_build_info";
 /// Live nodes of the cluster.
 pub const CLUSTER_NODES: &str = "anthill_daemon_cluster_nodes";
-/// Time for which the node trusts its lease.
+/// Time for which the node still considers its lease valid.
 pub const LEASE_REMAINING_SECONDS: &str = "anthill_daemon_lease_remaining_seconds";
 /// Leases of other nodes that this one has expired.
 pub const LEASES_EXPIRED: &str = "anthill_daemon_expired_leases_total";
 /// Leases of this node that another one has expired.
 pub const LEASES_LOST: &str = "anthill_daemon_lost_leases_total";
-/// Time that processors have worked for the process.
+/// CPU time used by the process.
 pub const CPU_SECONDS: &str = "process_cpu_seconds_total";
-/// Memory that it takes.
+/// Resident memory of the process.
 pub const RESIDENT_MEMORY_BYTES: &str = "process_resident_memory_bytes";
-/// Files that it has open.
+/// Open file descriptors.
 pub const OPEN_FDS: &str = "process_open_fds";
-/// Files that it may have open.
+/// Maximum number of open file descriptors.
 pub const MAX_FDS: &str = "process_max_fds";
-/// When it has started, in seconds since 1970.
+/// Start time of the process, in seconds since the Unix epoch.
 pub const START_TIME_SECONDS: &str = "process_start_time_seconds";
-/// Its threads.
+/// Threads in the process.
 pub const THREADS: &str = "process_threads";
 
-/// How often the disk is asked for the room that is left.
 const DISK_EVERY: Duration = Duration::from_secs(5);
 
 /// Describes every metric of this crate to the installed recorder.
@@ -158,7 +158,7 @@ fn describe_process() {
     );
 }
 
-/// Counts the tasks of the runtime in which this is called.
+/// Records the number of live tasks in the current tokio runtime.
 pub(crate) fn count_tasks() {
     gauge!(TASKS).set(Handle::current().metrics().num_alive_tasks() as f64);
 }
@@ -190,7 +190,8 @@ fn describe_automation() {
     );
 }
 
-/// Exports the metrics of webhooks, triggers and rollouts from 0, so that their first increase shows.
+/// Initializes the metrics of webhooks, conversations, triggers and rollouts to 0, so that their first increase is
+/// visible.
 pub(crate) fn start_automation() {
     let outcomes = [
         (WEBHOOKS, &["delivered", "failed", "abandoned"][..]),
@@ -246,18 +247,18 @@ pub(crate) fn trigger(outcome: &'static str) {
     counter!(TRIGGERS, "outcome" => outcome).increment(1);
 }
 
-/// Counts spans that a collector has taken or refused, or that it gets later.
+/// Counts spans that the collector accepted or rejected, or whose delivery was delayed.
 pub(crate) fn spans(outcome: &'static str, count: u64) {
     counter!(SPANS, "outcome" => outcome).increment(count);
 }
 
-/// Counts a panic.
 pub(crate) fn panicked() {
     counter!(PANICS).increment(1);
 }
 
-/// Measures what is told as it is at the moment in which the metrics are read. It asks nothing of the main loop, which may stand
-/// still: `hindrances` are what keeps the process from its work, and `loop_age` is the time since the loop has turned.
+/// Updates the gauges that are sampled at scrape time. Does not depend on the main loop, which may be stalled.
+///
+/// `hindrances` are the reasons why the daemon is not ready, and `loop_age` is the time since the loop's last tick.
 pub(crate) fn measure(hindrances: &[String], loop_age: Duration) {
     gauge!(READY).set(u8::from(hindrances.is_empty()));
     gauge!(LOOP_AGE_SECONDS).set(loop_age);
@@ -266,7 +267,8 @@ pub(crate) fn measure(hindrances: &[String], loop_age: Duration) {
     }
 }
 
-/// Measures again and again how much room the disk of a folder has. A disk may hang, and keeps nothing else waiting.
+/// Periodically records the free space on the disk of `folder`. Uses a blocking thread, so that a hung disk stalls
+/// nothing else.
 pub(crate) async fn watch_disk(folder: PathBuf) {
     let mut rounds = time::interval(DISK_EVERY);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -280,7 +282,7 @@ pub(crate) async fn watch_disk(folder: PathBuf) {
     }
 }
 
-/// Counts a panic and tells it in one line like any other trouble; actors' panics are their supervisors' business.
+/// Counts a panic and logs it as a single error line. Recovery from an actor's panic is left to its supervisor.
 pub fn tell_panic(panic: &PanicHookInfo<'_>) {
     panicked();
     let place = panic.location().map(ToString::to_string);

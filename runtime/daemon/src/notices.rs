@@ -8,10 +8,10 @@ use serde_json::json;
 use crate::config::LogFormat;
 use crate::words;
 
-/// Whether the log is one of JSON objects. What notices say stands between its lines.
+/// Whether the log format is JSON. Notices are interleaved with log lines, so they must use the same format.
 static HAS_JSON_LOG: AtomicBool = AtomicBool::new(false);
 
-/// From now on notices have the form of this log.
+/// Makes subsequent notices use this log format.
 pub fn follow_log(format: LogFormat) {
     HAS_JSON_LOG.store(format == LogFormat::Json, Ordering::Relaxed);
 }
@@ -25,13 +25,13 @@ pub fn warning(text: &str) {
     }
 }
 
-/// Says something about what the program does on a line of the standard error stream, where no result is.
+/// Prints a status line to standard error, apart from the command's results.
 pub fn notice(text: &str) {
     let line = if HAS_JSON_LOG.load(Ordering::Relaxed) {
         json!({ "level": "INFO", "message": text }).to_string()
     } else {
         words::name(text).into_owned()
     };
-    // Where the error stream is closed there is no reader left to tell.
+    // If standard error is closed, there is nowhere to report the failure.
     let _ = writeln!(io::stderr().lock(), "{line}");
 }

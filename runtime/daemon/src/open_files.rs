@@ -1,26 +1,26 @@
-//! How many files this process may have open.
+//! Raises and checks the process's limit on open files.
 //!
-//! The limit that a shell hands down is the soft one, kept low for programs that use `select`; the hard one above it is
-//! there to be used. So it is raised at the start, as language runtimes do, and no user has to. What may not even open
-//! [`NEEDED`] files is refused before anything begins: half-way, each part would meet the limit at another place. The
-//! programs that this one starts get the raised limit as well.
+//! The soft limit inherited from a shell is low for the sake of programs that use `select`. It is raised to the hard
+//! limit at startup, as language runtimes do, so that users do not have to. Child processes inherit the raised limit.
+//!
+//! If the limit is still below [`NEEDED`], the process fails at once instead of at an unpredictable point later.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Files that a small job has open at once, with room for those that the process was started with.
+/// The number of files that a small job has open at once, with headroom for inherited descriptors.
 pub const NEEDED: u64 = 64;
 
-/// Most files that are asked for. Systems without a bound refuse to be asked for one that they cannot name.
+/// The highest limit to request. Systems whose hard limit is unlimited reject a request for that value.
 const WANTED_MAX: u64 = 1 << 20;
 
-/// Raises the limit as far as it goes, and refuses where that is not far enough.
+/// Raises the soft limit to the maximum, and fails if it is still too low.
 pub fn prepare() -> Result<(), UserError> {
     let limit = getrlimit(Resource::Nofile);
     let wanted = wanted(limit.maximum);
     if limit.current.is_some_and(|current| current < wanted) {
-        // Where it cannot be raised, what there is counts below.
+        // If this fails, the existing limit is checked below.
         let _ = setrlimit(
             Resource::Nofile,
             Rlimit {
@@ -32,13 +32,13 @@ pub fn prepare() -> Result<(), UserError> {
     demand(NEEDED)
 }
 
-/// Refuses work that has this many files open at once where the process may not.
+/// Fails if the open file limit is below `needed`.
 pub fn demand(needed: u64) -> Result<(), UserError> {
     verdict(getrlimit(Resource::Nofile).current, needed)
 }
 
-/// How many of the connections that are wanted each of the two listeners may have: half of the files is left to the store, to
-/// models and to programs.
+/// Caps the `wanted` connections of each of the two listeners at a quarter of the open file limit. This leaves half for
+/// the store, models and programs.
 pub fn connections(wanted: usize) -> usize {
     within_quarter(wanted, getrlimit(Resource::Nofile).current)
 }
@@ -48,7 +48,7 @@ fn within_quarter(wanted: usize, limit: Option<u64>) -> usize {
     quarter.map_or(wanted, |quarter| wanted.min(quarter))
 }
 
-/// How many files are asked for where the hard limit is this one.
+/// Returns the soft limit to request, given the hard limit.
 fn wanted(maximum: Option<u64>) -> u64 {
     maximum.unwrap_or(WANTED_MAX).min(WANTED_MAX)
 }

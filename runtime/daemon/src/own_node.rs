@@ -1,4 +1,4 @@
-//! A node in this process, with the stores that it holds.
+//! A node running in this process, together with its stores.
 
 use std::sync::Arc;
 
@@ -15,41 +15,39 @@ use anthill_supervisors::node::Node;
 use crate::services::traces::Traces;
 use crate::shares::Shares;
 
-/// A node of this process, with the data directory that it holds. Clones are the same node.
+/// A node running in this process, with the stores of its data directory. Clones refer to the same node.
 #[derive(Clone)]
 pub struct OwnNode {
-    /// The node.
     pub node: Node,
     /// The journal and its read models.
     pub store: Arc<dyn Engine>,
-    /// The same store, unless the node is part of a cluster.
+    /// The concrete store underlying `store`, or `None` in a cluster.
     pub(crate) local: Option<Arc<SqliteStore>>,
-    /// The knowledge store.
     pub knowledge: Arc<KnowledgeDb>,
-    /// Its place in the fleet of its cluster, if it has one.
+    /// The node's enrollment in its cluster's fleet, or `None` outside a cluster.
     pub(crate) enrollment: Option<Enrollment>,
-    /// The model providers.
     pub models: Arc<Registry>,
     /// The embeddings client, if one is configured.
     pub embeddings: Option<Arc<Embeddings>>,
-    /// The host of bundles' programs.
+    /// The host that runs the programs of bundles.
     pub programs: Arc<ProgramHost>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// What tells a collector of its jobs, where there is one.
+    /// The trace exporter, if a collector is configured.
     pub(crate) traces: Option<Traces>,
-    /// The parts of its gate; `None` if nothing binds its jobs.
+    /// The components of the gate, or `None` if no holds or limits apply to the node's jobs.
     pub(crate) shares: Option<Arc<Shares>>,
 }
 
 impl OwnNode {
-    /// Why nothing can be written any more, until the directory is opened anew; nothing where all is well.
+    /// Returns the error that has stopped the job store or the knowledge store, if any. Writes fail until the directory
+    /// is reopened.
     pub fn failure(&self) -> Option<UserError> {
         let of_jobs = self.store.failure().map(UserError::from);
         of_jobs.or_else(|| self.knowledge.failure().map(UserError::from))
     }
 
-    /// Bytes of the longer one of the two databases, each of which has the same limit; 0 where they cannot be read.
+    /// Returns the size of the larger of the two databases, which have the same size limit. An unreadable database
+    /// counts as 0.
     pub async fn database_bytes(&self) -> u64 {
         let of_jobs = match &self.local {
             Some(local) => local.database_bytes().await.unwrap_or_default(),
@@ -58,7 +56,7 @@ impl OwnNode {
         of_jobs.max(self.knowledge.database_bytes().await.unwrap_or_default())
     }
 
-    /// Pauses every job, stops the node and gives the directory back.
+    /// Pauses every job, stops the node and releases the data directory.
     pub async fn close(&self) -> Result<(), UserError> {
         self.node.stop().await;
         if let Some(traces) = &self.traces {
@@ -66,7 +64,7 @@ impl OwnNode {
         }
         let knowledge = Arc::clone(&self.knowledge);
         let store = Arc::clone(&self.store);
-        // A disk may hang, and a second signal must be heard all the same.
+        // Close on a blocking thread, so that a second signal is handled even if the disk hangs.
         let closing = tokio::task::spawn_blocking(move || -> Result<(), UserError> {
             let learned = knowledge.close();
             store.close()?;

@@ -1,7 +1,8 @@
-//! The files that jobs of a data directory have written, which no job reads as documents.
+//! Identifies the files that a data directory's jobs have generated, so that no job reads them as input.
 //!
-//! A folder that was created for results is left out whole. Where results were written beside a person's documents, only
-//! those files are left out, as long as they are unchanged. Names alone cannot decide: a document may be called `brief.md`.
+//! A folder that was created for results is excluded entirely. If results were written next to a user's documents, only
+//! those files are excluded, and only while they are unchanged. File names are not enough, because a user's document
+//! may be called `brief.md`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,8 @@ use crate::results;
 
 pub mod record;
 
-/// What no job may read of these inputs: the data directory and everything that its jobs have written.
+/// Returns the paths that a job with these inputs must not read: the data directory and everything that its jobs have
+/// generated.
 pub fn known(data_dir: &Path, inputs: &[InputSpec]) -> Result<OwnOutput, UserError> {
     let mut own = OwnOutput::default();
     let data_dir = real(data_dir);
@@ -29,7 +31,7 @@ pub fn known(data_dir: &Path, inputs: &[InputSpec]) -> Result<OwnOutput, UserErr
     let folders = record::read(&data_dir).map_err(|error| unreadable(&data_dir, &error))?;
     let inputs: Vec<PathBuf> = inputs.iter().map(|input| real(&input.path)).collect();
     for folder in folders {
-        // A folder that is left out whole needs no look into it, unless an input begins there.
+        // A folder that is excluded entirely need not be scanned, unless an input is inside it.
         let is_input = inputs.iter().any(|input| input.starts_with(&folder.path));
         let is_below = inputs.iter().any(|input| folder.path.starts_with(input));
         if is_input || (is_below && !folder.is_whole) {
@@ -46,8 +48,8 @@ pub fn known(data_dir: &Path, inputs: &[InputSpec]) -> Result<OwnOutput, UserErr
     Ok(own)
 }
 
-/// The configuration that a job of this data directory was given last, as one would type it in the current folder;
-/// nothing where there was none, or where it is gone.
+/// Returns the configuration file that a job was last run with, relative to the current directory if possible. Returns
+/// `None` if there was none or it no longer exists.
 pub fn config_of(job_id: JobId, data_dir: &Path) -> Option<PathBuf> {
     let folders = record::read(&real(data_dir)).ok()?;
     let mut configs = folders.iter().flat_map(|folder| &folder.configs);
@@ -55,8 +57,8 @@ pub fn config_of(job_id: JobId, data_dir: &Path) -> Option<PathBuf> {
     config.is_file().then(|| from_here(config))
 }
 
-/// These inputs with globs that leave out the data directory and what its jobs have written: for a part that goes by the
-/// inputs alone, such as the one that sends them to a daemon elsewhere.
+/// Adds exclusion globs for the data directory and its generated files to `inputs`. This is for code that sees only the
+/// input specs, such as the upload to a remote daemon.
 pub fn left_out(data_dir: &Path, mut inputs: Vec<InputSpec>) -> Result<Vec<InputSpec>, UserError> {
     let data_dir = real(data_dir);
     let folders = record::read(&data_dir).map_err(|error| unreadable(&data_dir, &error))?;
@@ -80,7 +82,7 @@ pub fn left_out(data_dir: &Path, mut inputs: Vec<InputSpec>) -> Result<Vec<Input
     Ok(inputs)
 }
 
-/// A glob that fits this path below an input, and nothing else.
+/// Returns a glob that matches exactly this path, relative to an input.
 fn exactly(path: &Path) -> String {
     let mut glob = String::new();
     for letter in path.to_string_lossy().chars() {
@@ -92,7 +94,7 @@ fn exactly(path: &Path) -> String {
     format!("/{glob}")
 }
 
-/// The files of a folder that are as they were written.
+/// Returns the generated files in `folder` that are unchanged since they were written.
 pub fn written(folder: &Folder) -> impl Iterator<Item = PathBuf> {
     let older = results::OLDER_NAMES.iter().copied().map(str::to_owned);
     let names: BTreeSet<String> = folder.names.iter().cloned().chain(older).collect();
@@ -104,12 +106,12 @@ pub fn written(folder: &Folder) -> impl Iterator<Item = PathBuf> {
     results.chain(exported_texts(&folder.path))
 }
 
-/// The extracted texts in an output folder that are unchanged: their names end with the hash of their content.
+/// Returns the unchanged extracted texts in an output folder. Their names end with the hash of their content.
 fn exported_texts(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(folder.join(extracted::FOLDER)).into_iter().flatten();
     let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
     paths.filter(|path| {
-        // The folder may be a person's own, so only files that are named like a text are read.
+        // The folder may belong to a user, so read only files that are named like an extracted text.
         let name = path.to_string_lossy();
         let hash = name.strip_suffix(".txt").and_then(|stem| stem.rsplit_once('.'));
         let has_hash = hash.is_some_and(|(_, hash)| hash.bytes().all(|digit| digit.is_ascii_hexdigit()));
@@ -118,7 +120,7 @@ fn exported_texts(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     })
 }
 
-/// The path without symbolic links, as far as it exists.
+/// Makes `path` absolute and resolves the symbolic links in the part of it that exists.
 pub fn real(path: &Path) -> PathBuf {
     let full = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let there = full.ancestors().find_map(|above| {
@@ -129,7 +131,7 @@ pub fn real(path: &Path) -> PathBuf {
     there.unwrap_or(full)
 }
 
-/// The path as one would type it in the current folder.
+/// Returns `path` relative to the current directory if it is inside it, and unchanged otherwise.
 pub fn from_here(path: &Path) -> PathBuf {
     let below = path.strip_prefix(real(Path::new("."))).unwrap_or(path);
     if below.as_os_str().is_empty() {
@@ -139,7 +141,7 @@ pub fn from_here(path: &Path) -> PathBuf {
     }
 }
 
-/// Returns the error for a record that cannot be read.
+/// Returns the error for an unreadable record of output folders.
 pub fn unreadable(data_dir: &Path, error: &io::Error) -> UserError {
     let message = format!("cannot read the data directory `{}`: {error}", data_dir.display());
     UserError::new(&codes::DATA_NOT_WRITABLE, message)

@@ -1,4 +1,5 @@
-//! Loads the operator's policy, and checks the rules of bundles. Other crates reach the rule engine through this module.
+//! Loads the operator's policy and validates the rules of bundles. Other crates access the rule engine through this
+//! module.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -25,10 +26,11 @@ mod shared;
 
 pub(crate) use shared::SharedPolicy;
 
-/// The empty file in the data directory that [`mark`] maintains.
+/// The name of the empty marker file that [`mark`] maintains in the data directory.
 const MARKER: &str = "has-policy";
 
-/// A `[policy]` section with the text of its rules file. A cluster stores it as JSON; an unknown field may be a restriction.
+/// A `[policy]` section with the text of its rules file. A cluster stores it as JSON. Unknown fields are rejected,
+/// because they may be restrictions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Source {
@@ -53,7 +55,7 @@ impl Source {
         Ok((source.clone(), source.compile(path.display())?))
     }
 
-    /// `origin` names the rules in an error.
+    /// Compiles the rules. `origin` identifies them in error messages.
     fn compile(self, origin: impl Display) -> Result<Settings, UserError> {
         let file = self
             .rules
@@ -84,7 +86,7 @@ impl Source {
     }
 }
 
-/// Reads the settings of a configuration, with its rules file.
+/// Loads the policy settings, including the rules file.
 pub fn load(config: &PolicyConfig) -> Result<Settings, UserError> {
     Ok(Source::load(config)?.1)
 }
@@ -95,7 +97,7 @@ pub fn read(path: &Path) -> Result<String, UserError> {
     text.map_err(|error| invalid(format!("{}: {error}", path.display())))
 }
 
-/// Fails if a bundle brings invalid rules.
+/// Fails if a bundle's rules are invalid.
 pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
     let Some(text) = &bundle.policy else {
         return Ok(());
@@ -108,7 +110,7 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
         })
 }
 
-/// Returns the names in a policy that stand for no tool of a bundle. Their rules never apply there.
+/// Returns the tool names in a policy that match no tool of the bundle. Their rules never apply to it.
 pub fn unknown_names<'a>(file: &'a PolicyFile, roles: &Roles) -> Vec<&'a str> {
     let own = roles.bundle().tools.keys().map(String::as_str);
     let known: Vec<&str> = own.chain(tool_names::DEFAULTS).collect();
@@ -130,7 +132,8 @@ pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
     warnings.collect()
 }
 
-/// Records whether a daemon restricts calls or tenants, so that its jobs cannot continue without that while it is stopped.
+/// Writes marker files that record whether the daemon restricts calls or tenants, so that its jobs cannot be continued
+/// without those restrictions while it is stopped.
 pub(crate) fn mark(config: &Config) -> Result<(), UserError> {
     for (name, _, is_set) in controls(config) {
         let marker = config.data.dir.join(name);
@@ -151,14 +154,14 @@ pub(crate) fn mark(config: &Config) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Names a control that a configuration lacks, although the last daemon on its data directory had it.
+/// Describes a restriction that the last daemon on the data directory had but `config` lacks.
 pub fn missing(config: &Config) -> Option<&'static str> {
     let mut controls = controls(config).into_iter();
     controls
         .find_map(|(name, words, is_set)| (!is_set && config.data.dir.join(name).exists()).then_some(words))
 }
 
-/// Returns the marker file and the name of each control, and whether a configuration has it.
+/// Returns the marker file and description of each restriction, and whether `config` has it.
 fn controls(config: &Config) -> [(&'static str, &'static str, bool); 2] {
     [
         (MARKER, "a policy", restricts(&config.policy)),
@@ -166,7 +169,7 @@ fn controls(config: &Config) -> [(&'static str, &'static str, bool); 2] {
     ]
 }
 
-/// Whether a configuration limits what tenants spend, or which models they use.
+/// Whether `config` limits the tenants' spending or models.
 pub(crate) fn limits_tenants(config: &Config) -> bool {
     let mut tenants = config.serve.tenants.values();
     config.serve.budget != PeriodLimits::default()

@@ -9,7 +9,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_models::{PriceTable, TableError};
 
-/// Its file in the data directory.
+/// The name of the table's file in the data directory.
 const FILE: &str = "prices.json";
 
 /// Returns the imported table, if there is one.

@@ -1,8 +1,8 @@
-//! Reads files that people name, each with a bound.
+//! Reads user-specified files with a size limit.
 //!
-//! A regular file above the bound is refused by its size, before a byte of it is read; from a pipe or a device, whose
-//! size nothing tells, at most the bound is read. A file of a known format is refused at its first bytes, so that an
-//! endless device costs no memory. Waiting for a size before a pipe is read was rejected: there is none.
+//! A regular file that exceeds the limit is rejected before it is read. Pipes and devices have no size to check, so
+//! they are read up to the limit. If the format has a known prefix, a mismatch is detected in the first bytes, so that
+//! an endless device uses no memory.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -15,49 +15,44 @@ use anthill_contracts::text_file;
 
 use crate::words;
 
-/// The name of the standard input stream where a file may be named.
+/// The path that means standard input.
 const STANDARD_INPUT: &str = "-";
 
-/// Bytes after which the beginning of a file is looked at.
+/// The number of bytes read before the prefix is checked.
 const HEAD_BYTES: u64 = 4096;
 
-/// What others may not do with the file of a key: all but read it as its group.
+/// The permission bits that a key file must not have: any access by its group or others, except reading by the group.
 const OPEN_TO_OTHERS: u32 = 0o037;
 
-/// What may be read of a file.
+/// Constraints on a file that is read.
 #[derive(Debug, Clone, Copy)]
 pub struct Bound {
-    /// Most bytes.
     pub bytes_max: u64,
-    /// How each file of the format begins; empty where nothing is known.
+    /// The prefix that every file of the format starts with; empty if there is none.
     pub begins: &'static [u8],
 }
 
-/// Why a file was not read.
+/// An error from reading a file.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// It is larger than the bound.
+    /// The file exceeds the size limit.
     #[error("the file is too large: the limit is {}", words::bytes(*.bytes_max))]
-    TooLarge {
-        /// The bound.
-        bytes_max: u64,
-    },
-    /// It does not begin as every file of its format does.
+    TooLarge { bytes_max: u64 },
+    /// The file does not start with the prefix of its format.
     #[error("the file is not in the expected format")]
     Foreign,
-    /// It is a folder.
+    /// The path is a directory.
     #[error("expected a file, found a directory")]
     Folder,
-    /// It is no text in a known encoding.
+    /// The file is not text in a known encoding.
     #[error(transparent)]
     NotText(#[from] text_file::NotText),
-    /// The operating system refused.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl ReadError {
-    /// The error as it is told, with the code of a file that cannot be read.
+    /// Converts this to a user error. `unreadable` is the code for every error except an oversized file.
     pub fn of(&self, path: &Path, unreadable: &'static Code) -> UserError {
         let code = match self {
             Self::TooLarge { .. } => &codes::FILE_TOO_LARGE,
@@ -67,7 +62,7 @@ impl ReadError {
     }
 }
 
-/// Reads a file, or the standard input stream where it is named `-`.
+/// Reads a file, or standard input if the path is `-`.
 pub fn bytes(path: &Path, bound: Bound) -> Result<Vec<u8>, ReadError> {
     if path.as_os_str() == STANDARD_INPUT {
         return bounded(io::stdin().lock(), bound);
@@ -85,7 +80,7 @@ pub fn bytes(path: &Path, bound: Bound) -> Result<Vec<u8>, ReadError> {
     bounded(file, bound)
 }
 
-/// Reads a text that a person wrote, in UTF-8, or in UTF-16 with a byte order mark.
+/// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
 pub fn text(path: &Path, bytes_max: u64) -> Result<String, ReadError> {
     let bound = Bound {
         bytes_max,
@@ -94,7 +89,7 @@ pub fn text(path: &Path, bytes_max: u64) -> Result<String, ReadError> {
     Ok(text_file::decode(bytes(path, bound)?)?)
 }
 
-/// Refuses the file of a key that users of this machine can read who should not, with this code.
+/// Fails with the code `refused` if the permissions of a key file are too open.
 pub fn demand_private(key: &Path, refused: &'static Code) -> Result<(), UserError> {
     let about = fs::metadata(key).map_err(|error| ReadError::from(error).of(key, refused))?;
     let mode = about.permissions().mode() & 0o777;

@@ -1,8 +1,8 @@
-//! Reading the configuration anew while a daemon runs, as its command line once had it read.
+//! Reloads the configuration of a running daemon, from the same file and flags as at startup.
 //!
-//! What can change at once does, and is told apart from what waits for the next start. Both lists come of comparing
-//! configurations, so a key that is added later is in one of them without being named here. A file that is wrong changes
-//! nothing. In a cluster, a reload also publishes the node's policy for all nodes.
+//! Settings that can change at runtime apply immediately, and are reported separately from settings that need a
+//! restart. Both lists come from comparing configurations, so new keys are covered without being named here. An invalid
+//! file changes nothing. In a cluster, a reload also publishes the node's policy to all nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,14 +39,14 @@ pub struct Startup {
     pub config_file: Option<PathBuf>,
     /// The flags that override the file.
     pub overrides: Overrides,
-    /// The log filter.
+    /// The handle to the log filter.
     pub log: Log,
 }
 
-/// The key that names the files of the certificate.
+/// The configuration key of the certificate files.
 const TLS: &str = "serve.tls";
 
-/// The key that names the policy's rules file.
+/// The configuration key of the policy's rules file.
 const POLICY_FILE: &str = "policy.file";
 
 /// The contents of all files that a reload reads.
@@ -57,7 +57,7 @@ struct Loaded {
     policy: Settings,
 }
 
-/// The parts of a reload that concern the other nodes of a cluster.
+/// The reload state that is shared with the other nodes of a cluster.
 pub(crate) struct SharedSettings {
     policy: Arc<SharedPolicy>,
     hashes: watch::Sender<Hashes>,
@@ -65,7 +65,7 @@ pub(crate) struct SharedSettings {
 }
 
 impl SharedSettings {
-    /// Puts the cluster's policy into `live`.
+    /// Loads the cluster's policy into `live`.
     pub(crate) async fn open(
         config: &Config,
         control: Arc<dyn ControlStore>,
@@ -82,7 +82,7 @@ impl SharedSettings {
         })
     }
 
-    /// Publishes a policy, and replaces the policy's keys in a result by those that have changed for the cluster.
+    /// Publishes a policy, and replaces the `policy.*` keys in `reloaded` with the keys that changed for the cluster.
     async fn publish(&self, own: Source, mut reloaded: Reloaded) -> Result<Reloaded, UserError> {
         reloaded.changed.retain(|key| !key.starts_with("policy."));
         let changed = self.policy.publish(own).await.map_err(|problem| {
@@ -97,50 +97,48 @@ impl SharedSettings {
     }
 }
 
-/// Reads the configuration anew.
+/// Reloads the daemon's configuration.
 pub(crate) struct Reloader {
     file: Option<PathBuf>,
     overrides: Overrides,
     log: Log,
     live: LiveConfig,
     manager: Manager,
-    /// Where it is put on record who has had it read.
+    /// The audit log, which records who requested each reload.
     control: Arc<dyn AuditedControl>,
     clock: Arc<dyn Clock>,
-    /// None where callers are answered without TLS.
+    /// `None` if TLS is off.
     certificate: Option<DaemonCertificate>,
     /// `None` on a single daemon.
     shared: Option<SharedSettings>,
-    /// Held from the look at the file until all of it counts.
+    /// Locked from reading the files until the new configuration is fully applied.
     ruled: Mutex<Ruled>,
 }
 
-/// What runs, and by which configuration.
+/// The configuration in effect and the components that it is applied to.
 pub(crate) struct Ruled {
-    /// What counts now.
     pub(crate) config: Config,
-    /// Who goes by it; none before the daemon has opened.
+    /// `None` until the daemon has started its node.
     pub(crate) parts: Option<RuledParts>,
-    /// The limit of the stores as it was last read. They take it when they are opened.
+    /// The most recently loaded store size limit. It takes effect when the stores are next opened.
     journal_bytes_max: Option<u64>,
 }
 
-/// Who goes by a configuration that changes.
+/// The components that a reload reconfigures.
 pub(crate) struct RuledParts {
-    /// The models of this node, and its stores.
+    /// The node, with its models and stores.
     pub(crate) own: OwnNode,
-    /// Turns and budgets.
+    /// Concurrency limits and budgets.
     pub(crate) shares: Arc<Shares>,
-    /// Jobs that a budget may have held back.
+    /// The job service, which resumes jobs that a budget may have paused.
     pub(crate) jobs: JobService,
-    /// By which callers are known.
+    /// The authentication of callers.
     pub(crate) identities: KeysAndTokens,
     /// The rules for tool calls.
     pub(crate) policy: Arc<LivePolicy>,
 }
 
 impl Reloader {
-    /// For a daemon that begins with this startup.
     pub(crate) fn new(
         startup: &Startup,
         live: LiveConfig,
@@ -169,7 +167,8 @@ impl Reloader {
         }
     }
 
-    /// Follows the cluster's policy. Returns the hashes of the settings that should be equal on all nodes, if there are others.
+    /// Subscribes to the cluster's policy. Returns the hashes of the settings that should match on all nodes, or `None`
+    /// outside a cluster.
     pub(crate) fn follow(&self, cluster: &Cluster) -> Option<watch::Receiver<Hashes>> {
         let shared = self.shared.as_ref()?;
         shared.peers.set(cluster);
@@ -177,7 +176,8 @@ impl Reloader {
         Some(shared.hashes.subscribe())
     }
 
-    /// Describes how this node's configuration differs from the cluster's policy, and nodes from each other.
+    /// Returns warnings if this node's configuration differs from the cluster's policy, or if the nodes' settings
+    /// differ from each other.
     pub(crate) fn cluster_warnings(&self) -> Vec<String> {
         let Some(shared) = &self.shared else {
             return Vec::new();
@@ -194,19 +194,20 @@ impl Reloader {
         self.file.as_deref()
     }
 
-    /// What runs, for a daemon that is about to open its stores. Until the answer is dropped nothing is read anew.
+    /// Locks the active configuration before the daemon opens its stores, and applies the pending size limit. Reloads
+    /// wait until the guard is dropped.
     pub(crate) async fn hold(&self) -> MutexGuard<'_, Ruled> {
         let mut ruled = self.ruled.lock().await;
         ruled.config.data.journal_bytes_max = ruled.journal_bytes_max;
         ruled
     }
 
-    /// The limit that the stores will have when they are opened the next time.
+    /// Returns the size limit that the stores will have when they are next opened.
     pub(crate) async fn journal_bytes_max(&self) -> Option<u64> {
         self.ruled.lock().await.journal_bytes_max
     }
 
-    /// Reads the configuration for a caller, and answers what has come of it.
+    /// Reloads the configuration on behalf of `caller`, and returns what changed.
     pub(crate) async fn reload(&self, caller: &Caller) -> Result<Reloaded, UserError> {
         let mut ruled = self.ruled.lock().await;
         let file = self.file.clone();
@@ -234,7 +235,7 @@ impl Reloader {
         let read = reading
             .await
             .unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)));
-        // This does not wait, so a caller that goes away leaves nothing half done on this node.
+        // Applying does not await, so a caller that disconnects cannot leave this node half reconfigured.
         self.manager.reloading();
         let taken = read.and_then(|(source, loaded)| Ok((source, self.take_over(&mut ruled, loaded)?)));
         self.manager.ready();
@@ -257,8 +258,8 @@ impl Reloader {
         Ok(reloaded)
     }
 
-    /// Puts on record what has come of reading the configuration. What has begun to be written is written also where the caller goes
-    /// away, and a disk that is full keeps no operator from a configuration that helps.
+    /// Records the outcome of a reload in the audit log. Once started, the write completes even if the caller
+    /// disconnects. A failure is only logged, so that a full disk cannot block a reload that would fix it.
     async fn record(&self, caller: &Caller, reloaded: &Result<Reloaded, UserError>) {
         let outcome = match reloaded {
             Ok(told) if told.changed.is_empty() => AuditEntry::DONE.to_owned(),
@@ -272,7 +273,7 @@ impl Reloader {
         }
     }
 
-    /// Lets a configuration count as far as it can, or refuses it whole.
+    /// Applies the settings that can change at runtime, or rejects the whole configuration.
     fn take_over(&self, ruled: &mut Ruled, loaded: Loaded) -> Result<Reloaded, UserError> {
         let read = &loaded.config;
         let Some(parts) = &ruled.parts else {
@@ -282,7 +283,7 @@ impl Reloader {
         let filter = telemetry::filter_of(&read.telemetry, telemetry::DAEMON_LOG)?;
         let mut next = taking_effect(&ruled.config, read);
         if parts.own.failure().is_some() {
-            // They are opened anew as soon as that can succeed.
+            // The failed stores are reopened as soon as possible, so the new limit needs no restart.
             next.data.journal_bytes_max = read.data.journal_bytes_max;
         }
         let embeddings = parts.own.embeddings.as_ref();
@@ -321,7 +322,7 @@ impl Reloader {
         };
         let renewed = self.certificate.as_ref().zip(loaded.renewal);
         let is_renewed = renewed.is_some_and(|(certificate, renewal)| certificate.take(renewal));
-        // A file may keep its name and change its content.
+        // A file's content may have changed although its path has not.
         for (key, has_changed) in [(POLICY_FILE, has_new_rules), (TLS, is_renewed)] {
             if has_changed && !reloaded.changed.iter().any(|known| known == key) {
                 reloaded.changed.push(key.to_owned());
@@ -333,7 +334,7 @@ impl Reloader {
     }
 }
 
-/// The configuration that counts once another one was read: what a running daemon can change is taken from that.
+/// Returns the `running` configuration with its reloadable settings taken from `read`.
 fn taking_effect(running: &Config, read: &Config) -> Config {
     Config {
         data: running.data.clone(),
@@ -351,7 +352,7 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
             listen: running.serve.listen.clone(),
             plaintext: running.serve.plaintext,
             connections_max: running.serve.connections_max,
-            // A port speaks TLS from its beginning or not at all; which certificate it shows may change.
+            // TLS cannot be turned on or off at runtime, but the certificate can change.
             tls: match (&running.serve.tls, &read.serve.tls) {
                 (Some(_), Some(files)) => Some(files.clone()),
                 (kept, _) => kept.clone(),
@@ -364,7 +365,7 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
     }
 }
 
-/// The keys in which two configurations differ, such as `serve.tenants`.
+/// Returns the keys in which two configurations differ, such as `serve.tenants`.
 fn differing(one: &Config, other: &Config) -> Vec<String> {
     let [one, other] = [one, other].map(|config| serde_json::to_value(config).unwrap_or_default());
     let mut keys = Vec::new();

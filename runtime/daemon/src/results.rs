@@ -1,7 +1,8 @@
 //! Names and contents of the files that hold a job's result.
 //!
-//! The result is a file with the job's name: `NAME.json` for an object or a list, `NAME.md` for anything else. A brief is
-//! `brief.md` and `brief.json`. A workspace adds `NAME.patch`. `result.json` records where the result came from.
+//! The result file is named after the job: `NAME.json` for an object or array, and `NAME.md` for anything else. A brief
+//! is written as `brief.md` and `brief.json`. A workspace adds `NAME.patch`. `result.json` records the result's
+//! provenance.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,28 +16,28 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::table::TableFormat;
 use serde::de::IgnoredAny;
 
-/// The name of the file.
+/// The name of the file that records a result's provenance.
 pub const REPORT: &str = "result.json";
 
-/// Where the folders of jobs lie that name none.
+/// The parent directory of the output folders of jobs that specify none.
 pub const DEFAULT_FOLDERS: &str = "anthill-out";
 
-/// The names of all files that older programs wrote.
+/// The names of all files that older versions wrote.
 pub(crate) const OLDER_NAMES: [&str; 4] = ["brief.md", "brief.json", REPORT, "result.txt"];
 
 /// The names of a brief's files.
 pub const BRIEF_NAMES: [&str; 2] = ["brief.md", "brief.json"];
 
-/// Most files of one result: two that hold it or its items, the patch of a workspace, and the report.
+/// Maximum number of files per result: two for the result or its items, a workspace's patch, and the report.
 pub const FILES_MAX: usize = 4;
 
-/// A file of a result: its name and what it holds.
+/// The name and content of a result file.
 pub type ResultFile = (String, Vec<u8>);
 
-/// The contract of a brief, and the first part of the names of its composers.
+/// The name of the brief contract, which is also the prefix of its composers' names.
 const BRIEF: &str = "brief";
 
-/// The names that the files of a job's result may have, by the bundle that works on it.
+/// Returns the possible names of a job's result files, given its bundle.
 pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
     if spec.rows.is_some() {
         return TableFormat::ALL
@@ -60,7 +61,8 @@ pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
         .collect()
 }
 
-/// Returns the name of the file with a job's rows. A sample does not replace the whole table.
+/// Returns the name of the file for a job's rows. A sample gets its own name, so that it does not overwrite the full
+/// table.
 pub fn table_name(spec: &JobSpec, format: TableFormat) -> String {
     let sample = spec
         .rows
@@ -80,17 +82,17 @@ pub fn patch_name(job_name: &str) -> String {
     format!("{job_name}.patch")
 }
 
-/// The name of the file that holds a result which is no brief.
+/// Returns the file name for a result that is not a brief.
 fn name(job_name: &str, is_data: bool) -> String {
     let ending = if is_data { "json" } else { "md" };
     match format!("{job_name}.{ending}") {
-        // That one is taken.
+        // This name is reserved for the report.
         name if name == REPORT => "output.json".to_owned(),
         name => name,
     }
 }
 
-/// The folder of a job that names none; those behind the first one carry their number.
+/// Returns the output folder of a job that specifies none. Folders after the first have a numeric suffix.
 pub fn default_folder(job_name: &str, number: usize) -> PathBuf {
     let name = match number {
         1 => job_name.to_owned(),
@@ -99,13 +101,13 @@ pub fn default_folder(job_name: &str, number: usize) -> PathBuf {
     Path::new(DEFAULT_FOLDERS).join(name)
 }
 
-/// The folder in which the folders of jobs lie that name none.
+/// Returns the parent directory of the default output folders.
 pub fn default_folders() -> PathBuf {
     PathBuf::from(DEFAULT_FOLDERS)
 }
 
-/// Whether the folder holds this result already, byte for byte. It does not where a process was killed between the
-/// last frame of a job and its files.
+/// Whether `folder` already contains exactly these files. It may not if the process was killed after the job's last
+/// frame but before the files were written.
 pub fn holds(folder: &Path, files: &[ResultFile]) -> bool {
     let is_there = |(name, bytes): &ResultFile| {
         let path = folder.join(name);
@@ -115,7 +117,7 @@ pub fn holds(folder: &Path, files: &[ResultFile]) -> bool {
     files.iter().all(is_there)
 }
 
-/// The brief of a folder whose files are just as they are written here: they have not been changed since.
+/// Returns the brief in `folder` if its files have not been edited since they were written.
 pub fn unchanged_brief(folder: &Path) -> Option<Brief> {
     let json = fs::read(folder.join(BRIEF_NAMES[1])).ok()?;
     let brief: Brief = serde_json::from_slice(&json).ok()?;
@@ -123,12 +125,12 @@ pub fn unchanged_brief(folder: &Path) -> Option<Brief> {
     holds(folder, &files).then_some(brief)
 }
 
-/// The files that hold a result: a brief for people and for programs, anything else as it is.
+/// Returns the files for a result. A brief becomes Markdown and JSON; anything else is written as is.
 pub fn files_of(job_name: &str, body: &[u8]) -> Result<Vec<ResultFile>, UserError> {
     if let Ok(brief) = serde_json::from_slice::<Brief>(body) {
         return files_of_brief(&brief);
     }
-    // A text may be a number too, and must not change its name for it.
+    // Plain text such as a number is also valid JSON, but must not get the `.json` name.
     let begins_data = matches!(body.trim_ascii_start().first(), Some(b'{' | b'['));
     let is_data = begins_data && serde_json::from_slice::<IgnoredAny>(body).is_ok();
     Ok(vec![(name(job_name, is_data), body.to_vec())])

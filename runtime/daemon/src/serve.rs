@@ -1,8 +1,8 @@
-//! `anthill serve`: one data directory for many callers, from its start in order to its end in order.
+//! `anthill serve`: the daemon's startup, main loop and graceful shutdown.
 //!
-//! Callers are let in last, when everything that they can ask for is there, and reads are answered until the jobs have
-//! come to rest. Whatever fails on the way gives back what was opened before it. The first signal stops the daemon in
-//! order; a second one, or one before it is ready, ends the process at once, which loses nothing that was acknowledged.
+//! Connections are accepted last, once every service is available, and reads are served until the jobs have drained. If
+//! a startup step fails, everything opened before it is released. The first signal starts a graceful shutdown. A second
+//! signal, or one before the daemon is ready, exits immediately, which loses nothing that was acknowledged.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -45,16 +45,16 @@ mod recovery;
 mod resource;
 mod sockets;
 
-/// How long requests may go on when the jobs have come to rest.
+/// The time that requests get to finish after the jobs have drained.
 const LAST_REQUESTS: Duration = Duration::from_secs(5);
 
-/// What a service manager shows of a daemon that does its work.
+/// The status reported to the service manager during normal operation.
 const SERVING: &str = "serving";
 
 /// A running daemon.
 pub struct Daemon {
     ground: Ground,
-    /// None where the data directory could not be opened anew.
+    /// `None` if the data directory could not be reopened.
     incarnation: Option<Incarnation>,
     server: Server,
     socket: SocketFile,
@@ -63,28 +63,29 @@ pub struct Daemon {
     _health: MetricsServer,
 }
 
-/// Where a daemon is reached, and what it begins with.
+/// The addresses and initial state of a daemon that has started.
 #[derive(Debug, Serialize)]
 pub struct Ready {
-    /// The socket, for the user of the daemon.
+    /// The Unix socket, for the user who runs the daemon.
     pub socket: PathBuf,
-    /// The address for callers with a key.
+    /// The address for callers with an API key.
     pub http: Option<SocketAddr>,
     /// The address of the console, if it is served.
     pub console: Option<String>,
     /// Whether connections to `http` are encrypted.
     pub is_encrypted: bool,
-    /// The address for questions on its health, and for metrics.
+    /// The address of the health and metrics endpoints.
     pub health: SocketAddr,
-    /// The file with the first admin key, where one was made now.
+    /// The file with the first admin key, if this start created one.
     pub admin_key: Option<PathBuf>,
-    /// Jobs of earlier daemons that go on.
+    /// The number of jobs resumed from earlier daemons.
     pub open_jobs: usize,
 }
 
 impl Daemon {
-    /// Starts everything in order. Health is told from the beginning, and is good soon after this returns: when each part
-    /// has worked once. `before_serving` runs before any caller or probe can find the daemon ready.
+    /// Starts the daemon. The health endpoint is served from the start, and reports ready soon after this returns, once
+    /// every component has passed a probe. `before_serving` runs before any caller or probe can see the daemon as
+    /// ready.
     pub async fn start(
         startup: &Startup,
         clock: Arc<dyn Clock>,
@@ -92,7 +93,8 @@ impl Daemon {
     ) -> Result<Self, UserError> {
         let config = &startup.config;
         if boot::is_held(&config.data.dir) {
-            // The holder may have the same ports as well; who it is says more than that they are taken.
+            // The directory's owner may also be using the same ports. Fail with the error that identifies the owner,
+            // which is more useful than "address in use".
             match config.cluster.store {
                 Some(_) => drop(NodeDirectory::claim(&config.data.dir)?),
                 None => drop(boot::open_store(config, Arc::clone(&clock))?),
@@ -114,7 +116,8 @@ impl Daemon {
             watching.spawn(certificate.clone().follow());
         }
         watching.spawn(metrics::watch_disk(ground.data_dir.clone()));
-        // Before any job goes on: calls that a start in vain cuts off are paid for, and the next start would pay again.
+        // Bind before resuming any job: calls aborted by a failed start are billed, and would be billed again by the
+        // next start.
         let port = open_port(&config.serve).await?;
         if let Some((_, address)) = &port {
             ground
@@ -126,9 +129,9 @@ impl Daemon {
         let listening = match listen(config, &ground, port, metrics, before_serving).await {
             Ok(listening) => listening,
             Err(problem) => {
-                // Jobs that go on already come to rest, and begin again with the next start.
+                // Pause the jobs that have already resumed. The next start resumes them again.
                 incarnation.drain(Duration::ZERO).await;
-                // What closing says follows from the problem; the first cause is what helps.
+                // Report the original error; one from closing is only a consequence.
                 let _ = incarnation.close().await;
                 return Err(problem);
             }
@@ -164,12 +167,12 @@ impl Daemon {
         })
     }
 
-    /// Returns where the daemon is reached.
+    /// Returns the daemon's addresses and initial state.
     pub const fn ready(&self) -> &Ready {
         &self.ready
     }
 
-    /// Works until a signal asks for its end, or until it cannot go on for the reason that is answered.
+    /// Runs until a signal requests shutdown, or returns the error that prevents the daemon from continuing.
     pub async fn work(&mut self, signals: &mut Signals) -> Result<(), UserError> {
         let mut reloads = JoinSet::new();
 
@@ -188,8 +191,8 @@ impl Daemon {
         }
     }
 
-    /// Lets running calls end for as long as the configuration says, pauses what is left, and gives everything back.
-    /// `on_drained` receives the ends of the jobs that were running.
+    /// Waits up to `serve.drain` for in-flight calls, pauses the remaining jobs, and releases all resources.
+    /// `on_drained` receives the outcome of each job that was running.
     pub async fn stop(self, on_drained: impl FnOnce(&[(JobId, JobEnd)])) -> Result<(), UserError> {
         self.ground.vitals.draining();
         self.ground.manager.stopping();
@@ -203,11 +206,12 @@ impl Daemon {
         let (ends, ()) = tokio::join!(draining, recovery::wait_for_journal(&self.ground, patience));
         on_drained(&ends);
         self.server.stop(LAST_REQUESTS).await;
-        // As long as the directory is held, this is the socket of this daemon and not of the next one.
+        // Remove the socket while the directory is still locked, when it cannot yet belong to the next daemon.
         drop(self.socket);
         if let Some(incarnation) = &self.incarnation {
             match incarnation.close().await {
-                // It was put back meanwhile. A person who reads that it is gone might put an older one in its place.
+                // The journal has been put back in the meantime. Reporting it as missing could lead someone to
+                // overwrite it with an older copy.
                 Err(problem) if problem.code == &codes::JOURNAL_GONE && self.ground.has_journal() => {}
                 closed => closed?,
             }
@@ -217,8 +221,8 @@ impl Daemon {
     }
 }
 
-/// Waits until the daemon has lost a part that it cannot begin anew in this process, and answers why. Without one it would go on, and
-/// do nothing for its callers.
+/// Waits until a component fails that cannot be restarted in this process, and returns the error. Otherwise the daemon
+/// would continue to run without serving its callers.
 async fn lost_part(ground: &Ground, present: &mut Option<Incarnation>, server: &Server) -> UserError {
     tokio::select! {
         problem = recovery::keep_open(ground, present) => problem,
@@ -229,7 +233,7 @@ async fn lost_part(ground: &Ground, present: &mut Option<Incarnation>, server: &
     }
 }
 
-/// Reads the configuration anew for a signal, which hears no answer: the log has it.
+/// Handles `SIGHUP`. A signal has no reply, so the result is only logged.
 async fn reload(reloader: Arc<Reloader>) {
     let sender = Caller {
         name: "SIGHUP".to_owned(),
@@ -238,7 +242,7 @@ async fn reload(reloader: Arc<Reloader>) {
     let _ = reloader.reload(&sender).await;
 }
 
-/// A server that answers, and where.
+/// A running server and its endpoints.
 struct Listening {
     server: Server,
     socket: SocketFile,
@@ -246,10 +250,10 @@ struct Listening {
     admin_key: Option<PathBuf>,
 }
 
-/// A port for callers with a key, and which one it is.
+/// The TCP listener for callers with an API key, and its address.
 type Port = (TcpListener, SocketAddr);
 
-/// Opens the port, where there is to be one. Callers who come at once wait until they are let in.
+/// Binds the TCP port, if one is configured. Early connections wait until the server starts accepting.
 async fn open_port(serve: &ServeConfig) -> Result<Option<Port>, UserError> {
     let Some(address) = serve.socket()? else {
         return Ok(None);
@@ -261,7 +265,7 @@ async fn open_port(serve: &ServeConfig) -> Result<Option<Port>, UserError> {
     opened.map(Some)
 }
 
-/// Lets callers in, at the socket and at the port, and makes a key for the first admin.
+/// Creates the first admin key if needed, and starts serving the Unix socket and the TCP port.
 async fn listen(
     config: &Config,
     ground: &Ground,
@@ -270,7 +274,7 @@ async fn listen(
     before_serving: impl FnOnce(),
 ) -> Result<Listening, UserError> {
     let (listener, socket) = sockets::listen_for_owner(&config.data.dir)?;
-    // Where the key lies is told once: by a start that nothing else can keep from its end.
+    // The key's location is reported only once, so create it when nothing else can make the start fail.
     let given = keys::given_key_file();
     let admin_key = ground.keys.bootstrap(&ground.data_dir, given.as_deref()).await?;
     let mut listeners = vec![Listener::Unix(listener)];
@@ -318,14 +322,14 @@ async fn listen(
     })
 }
 
-/// Any free port, in place of a usual one that another daemon of this machine may have. What was configured stays as it is, or is
-/// refused: others rely on it.
+/// Returns the address with any free port, as a fallback if another daemon on this machine uses the default port. A
+/// configured port never falls back, because clients rely on it.
 const fn any_port(usual: SocketAddr) -> SocketAddr {
     SocketAddr::new(usual.ip(), 0)
 }
 
-/// What callers would look for in vain now. It is no reason not to serve the others: it may come, as a disk does that is
-/// mounted later, and until then a job that names it is refused.
+/// Returns a warning for each configured folder or bundle that is currently unavailable. This does not prevent startup,
+/// because it may appear later, for example when a disk is mounted. Until then, jobs that use it are rejected.
 fn missing(config: &Config) -> Vec<String> {
     let folders = config
         .serve

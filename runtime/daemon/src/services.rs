@@ -1,7 +1,7 @@
-//! Application services: the operations behind the ports of `contracts`, over the node and the stores.
+//! Application services: the implementations of the ports in `contracts`, on top of the node and the stores.
 //!
-//! A service is scoped to one caller and shows nothing of other tenants. The daemon puts the services behind its server,
-//! and commands use them with a node in their own process.
+//! A service is scoped to one caller and exposes nothing about other tenants. The daemon serves them through its API,
+//! and commands use them with an in-process node.
 
 pub(crate) mod answers;
 pub mod backup;

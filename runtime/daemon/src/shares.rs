@@ -1,4 +1,4 @@
-//! How a daemon shares out what it has: the gate that its agents pass, made of the configuration, and changed with it.
+//! Builds the gate that a daemon's agents pass from the configuration, and updates it on a reload.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,28 +22,29 @@ use anthill_contracts::ports::store::{Store, StoreError};
 use crate::config::{Config, ServeConfig};
 use crate::services::cluster::Cluster;
 
-/// The parts of the gate of a daemon's node.
+/// The components of a node's gate that the configuration controls.
 pub(crate) struct Shares {
-    /// What operators hold back.
+    /// The operators' holds.
     pub(crate) holds: Arc<Holds>,
-    /// Whose turn it is.
+    /// The scheduler of agent and call slots.
     pub(crate) turns: Arc<Turns>,
-    /// What tenants may spend.
+    /// The tenants' budgets.
     pub(crate) accounts: Arc<Accounts>,
-    /// What their jobs may take on the disk.
+    /// The tenants' disk quotas.
     pub(crate) disk: Arc<Disk>,
-    /// With how much less than usual work goes on.
+    /// The current degradation level of each tenant.
     pub(crate) levels: Arc<Levels>,
-    /// The tasks that wait for a worker.
+    /// The tasks that wait for an SDK worker.
     pub(crate) workers: Arc<WorkerQueues>,
-    /// Which models they may ask.
+    /// The models that each tenant may use.
     models: Arc<AllowedModels>,
-    /// What is under way for each job.
+    /// The requests that each job has in flight.
     under_way: Arc<UnderWay>,
 }
 
 impl Shares {
-    /// Lets holds put tenants in draft mode, and question the writes of restored jobs.
+    /// Connects the policy to the holds, which can put tenants in draft mode and make the writes of restored jobs need
+    /// approval.
     pub(crate) fn switch_drafts_of(&self, policy: &anthill_rules::LivePolicy) {
         let holds = Arc::clone(&self.holds);
         policy.set_draft_switch(Box::new(move |tenant| holds.is_draft(tenant)));
@@ -51,7 +52,7 @@ impl Shares {
         policy.set_restore_time(move || holds.restored_at());
     }
 
-    /// The shares that a configuration names, with what was spent as the store tells it.
+    /// Creates the components from a configuration. Past spending is read from `store`.
     pub(crate) fn new(config: &Config, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         let models = Arc::<AllowedModels>::default();
         models.set(models_of(&config.serve));
@@ -71,7 +72,8 @@ impl Shares {
         }
     }
 
-    /// The shares of a command or an application, which only the holds and the tenants' limits bind.
+    /// Creates the components for a CLI command or an application, to which only the holds and the tenants' limits
+    /// apply.
     pub(crate) fn of_command(
         config: &Config,
         store: Arc<dyn Store>,
@@ -90,7 +92,7 @@ impl Shares {
         }
     }
 
-    /// The gate that asks them.
+    /// Builds a gate from these components.
     pub(crate) fn gate(&self, trust: Trust) -> Gate {
         Gate::new(GateParts {
             trust,
@@ -105,7 +107,7 @@ impl Shares {
         })
     }
 
-    /// Opens the accounts before any job resumes: from the journals, or in a cluster from its account rows.
+    /// Loads the budgets' spending before any job resumes: from the journals, or in a cluster from its account rows.
     pub(crate) async fn open_accounts(
         &self,
         cluster: &Cluster,
@@ -123,7 +125,7 @@ impl Shares {
         self.accounts.open().await
     }
 
-    /// Goes by another configuration from now on.
+    /// Applies a new configuration.
     pub(crate) fn change(&self, config: &Config) {
         self.turns.set_limits(turns_of(config));
         self.accounts.set_budgets(budgets_of(&config.serve));
@@ -135,8 +137,8 @@ impl Shares {
 fn turns_of(config: &Config) -> TurnLimits {
     let serve = &config.serve;
     let mut at_once = serve.at_once.clone();
-    // A provider takes requests in the order in which they come. So no more are let through to it than it takes at once, and
-    // the others wait where tenants take turns.
+    // A provider serves requests in arrival order. So send it no more than it handles at once, and let the others wait
+    // in the gate, which schedules tenants fairly.
     for (name, most) in config.models.concurrency() {
         let limit = at_once.entry(Scope::Provider(name)).or_insert(most);
         *limit = most.min(*limit);
@@ -176,7 +178,7 @@ fn budgets_of(config: &ServeConfig) -> Budgets {
 fn quotas_of(config: &Config) -> DiskQuotas {
     let tenants = config.serve.tenants.iter();
     DiskQuotas {
-        // Others find room, also where the database is larger than what is counted.
+        // Default to half, which leaves space for other tenants even if the database is larger than the counted bytes.
         usual: config.data.journal_bytes_max.map(|bytes| bytes / 2),
         tenants: tenants
             .filter_map(|(name, tenant)| Some((name.clone(), tenant.jobs_bytes_max?)))

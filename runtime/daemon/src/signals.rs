@@ -1,6 +1,6 @@
-//! The signals that ask a process to stop: from the keyboard, from a service manager, from a closed terminal. A first
-//! one is obeyed in order; a second one asks for an end at once. A daemon needs no terminal, and takes that signal as daemons do:
-//! it reads its configuration anew.
+//! Handling of the OS signals that stop a process: `SIGINT`, `SIGTERM` and `SIGHUP`. The first starts a graceful
+//! shutdown, and a second requests an immediate exit. A daemon has no terminal, so it follows the convention of
+//! reloading its configuration on `SIGHUP`.
 
 use std::io;
 
@@ -9,19 +9,19 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 
-/// Exit code of a process that a signal ended.
+/// The exit code of a process that a signal ended.
 pub const KILLED_EXIT: u8 = 130;
 
-/// What a signal asks of a daemon.
+/// The action that a signal requests of a daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
-    /// To end.
+    /// Shut down.
     Stop,
-    /// To read its configuration anew.
+    /// Reload the configuration.
     Reload,
 }
 
-/// Every signal that means: stop.
+/// Listeners for all signals that stop a process.
 pub struct Signals {
     keyboard: Signal,
     manager: Signal,
@@ -29,7 +29,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From now on these signals are heard here and end the process no longer by themselves.
+    /// Installs the handlers, after which these signals no longer terminate the process.
     pub fn listen() -> Result<Self, UserError> {
         let open = || -> io::Result<Self> {
             Ok(Self {
@@ -43,7 +43,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one.
+    /// Waits for any of the signals.
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.keyboard.recv() => {}
@@ -52,7 +52,7 @@ impl Signals {
         }
     }
 
-    /// Waits for the next one, as a daemon takes it.
+    /// Waits for a signal, and returns its meaning for a daemon.
     pub async fn next_request(&mut self) -> Request {
         tokio::select! {
             _ = self.keyboard.recv() => Request::Stop,
@@ -61,7 +61,7 @@ impl Signals {
         }
     }
 
-    /// Waits for the next one that asks a daemon to end. One that asks for something else waits for its turn.
+    /// Waits for a signal that stops a daemon. A `SIGHUP` stays pending.
     pub async fn next_stop(&mut self) {
         tokio::select! {
             _ = self.keyboard.recv() => {}
@@ -70,7 +70,7 @@ impl Signals {
     }
 }
 
-/// Ends the process without waiting for anything: every acknowledged frame is on the disk already.
+/// Exits immediately, which is safe because every acknowledged frame is already on disk.
 #[expect(
     clippy::disallowed_methods,
     reason = "the second signal asks for exactly this"

@@ -1,4 +1,4 @@
-//! The output file of a job over a table.
+//! Writing of the output file of a table job.
 
 use std::io::Write;
 
@@ -12,7 +12,8 @@ use anthill_formats::TableWriter;
 
 pub use anthill_formats::unescaped;
 
-/// Writes a job's rows with their results so far, by default in the job's format. `visit` gets each batch first.
+/// Writes a job's rows with their results so far, by default in the job's format. `visit` sees each batch before it is
+/// written.
 pub async fn write<W: Write + Send>(
     mut file: W,
     jobs: &dyn JobReads,

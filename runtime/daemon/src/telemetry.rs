@@ -1,7 +1,7 @@
-//! The log filter, and metrics over HTTP.
+//! Telemetry setup: the log filter, and metrics over HTTP.
 //!
-//! A daemon has metrics, and any other command where an address is given for them: then this process has a recorder, and
-//! [`server`] answers Prometheus and those who ask after the health of the process.
+//! A daemon always has metrics, and any other command has them if it is given a metrics address. The process then
+//! installs a recorder, and [`server`] serves Prometheus and health probes.
 
 pub(crate) mod peers;
 mod server;
@@ -20,18 +20,18 @@ use crate::services::health::Vitals;
 
 pub use crate::telemetry::server::MetricsServer;
 
-/// Bounds of the buckets of every time, in seconds: from a commit to a slow model.
+/// Histogram bucket bounds for durations, in seconds: from a commit to a slow model.
 const SECONDS_BUCKETS: [f64; 18] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 180.0,
     600.0,
 ];
 
-/// The same for runs of jobs, which take up to a day.
+/// Histogram bucket bounds for job runs, which take up to a day.
 const RUN_SECONDS_BUCKETS: [f64; 12] = [
     0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 1800.0, 3600.0, 14_400.0, 43_200.0, 86_400.0,
 ];
 
-/// Bounds of the buckets of every size, in bytes.
+/// Histogram bucket bounds for sizes, in bytes.
 const BYTES_BUCKETS: [f64; 8] = [
     256.0,
     1024.0,
@@ -43,13 +43,14 @@ const BYTES_BUCKETS: [f64; 8] = [
     16_777_216.0,
 ];
 
-/// Bounds of the buckets of every other count.
+/// Histogram bucket bounds for all other counts.
 const COUNT_BUCKETS: [f64; 10] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 256.0, 1024.0, 4096.0];
 
-/// What a daemon logs by default. An alert leads to its log, when it is too late to switch that on.
+/// A daemon's default log filter. Warnings are on, because it is too late to enable them when an alert points to the
+/// log.
 pub const DAEMON_LOG: &str = "warn";
 
-/// What is logged, as it can be changed while the process runs. Clones are the same log.
+/// A handle for replacing the log filter at run time. Clones control the same log.
 #[derive(Clone)]
 pub struct Log(Arc<dyn Fn(EnvFilter) + Send + Sync>);
 
@@ -57,29 +58,29 @@ impl Log {
     /// Wraps the reload handle of an installed subscriber.
     pub fn behind<S: 'static>(filter: reload::Handle<EnvFilter, S>) -> Self {
         Self(Arc::new(move |other| {
-            // It is refused where the log has ended, and then there is no line to change.
+            // This fails only if the subscriber is gone, and then there is nothing to filter.
             let _ = filter.reload(other);
         }))
     }
 
-    /// Lets another filter decide.
+    /// Replaces the filter.
     pub fn change(&self, filter: EnvFilter) {
         (self.0)(filter);
     }
 }
 
-/// The filter that a configuration names, or else the usual one.
+/// Returns the configured log filter, or else the default `usual`.
 pub fn filter_of(config: &TelemetryConfig, usual: &str) -> Result<EnvFilter, UserError> {
     let log = config.log.as_deref().unwrap_or(usual);
     let filter = EnvFilter::try_new(log).map_err(|error| {
         let message = format!("invalid log filter `{log}`: {error}");
         UserError::new(&codes::SPEC_VALUE, message)
     })?;
-    // It warns of each element that stands at a wrong place in a table: one document could fill the log.
+    // `html5ever` warns about every misplaced element in a table, so one document could flood the log.
     let silent = "html5ever=off".parse().expect("it is a directive");
-    // The pool warns of each broken connection; the store logs an outage once.
+    // The pool warns about every broken connection, while the store logs an outage once.
     let quiet = "deadpool.postgres=error".parse().expect("it is a directive");
-    // Its errors quote the URLs of MCP servers, which may contain secrets; the client reports them redacted.
+    // Errors of `rmcp` quote the URLs of MCP servers, which may contain secrets. The client reports them redacted.
     let discreet = "rmcp=off".parse().expect("it is a directive");
     Ok(filter
         .add_directive(silent)
@@ -87,8 +88,8 @@ pub fn filter_of(config: &TelemetryConfig, usual: &str) -> Result<EnvFilter, Use
         .add_directive(discreet))
 }
 
-/// Installs the recorder, and begins to serve metrics and health on a thread of their own. It succeeds at most once
-/// in a process.
+/// Installs the recorder, and starts serving metrics and health on a dedicated thread. Succeeds at most once per
+/// process.
 pub fn serve_health(address: SocketAddr, vitals: Vitals) -> Result<MetricsServer, UserError> {
     let defect = |error: &dyn std::fmt::Display| UserError::new(&codes::DEFECT, error);
     let recorder = recorder().map_err(|error| defect(&error))?;
@@ -98,7 +99,7 @@ pub fn serve_health(address: SocketAddr, vitals: Vitals) -> Result<MetricsServer
     Ok(server)
 }
 
-/// A recorder whose buckets suit what is measured.
+/// Builds a recorder with suitable histogram buckets for each kind of metric.
 pub fn recorder() -> Result<PrometheusRecorder, BuildError> {
     let runs = Matcher::Full(JOB_RUN_SECONDS.to_owned());
     let builder = PrometheusBuilder::new()
@@ -109,7 +110,7 @@ pub fn recorder() -> Result<PrometheusRecorder, BuildError> {
     Ok(builder.build_recorder())
 }
 
-/// Says what each metric means.
+/// Registers the descriptions of all metrics.
 pub fn describe() {
     anthill_api::metrics::describe();
     anthill_fleet::metrics::describe();

@@ -1,4 +1,4 @@
-//! How amounts, times and states are written for people: the same way in tables, progress and summaries.
+//! Human-readable formatting of amounts, times and states, shared by tables, progress output and summaries.
 
 use std::borrow::Cow;
 
@@ -9,13 +9,13 @@ use anthill_contracts::ports::model::Billing;
 pub use anthill_text::figures::{count, counted, time};
 pub use anthill_text::line::shortened;
 
-/// Names of which one is meant: `a or b`.
+/// Joins alternatives as `a or b`.
 pub fn either(names: &[impl ToString]) -> String {
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
     names.join(" or ")
 }
 
-/// A size in the largest unit that needs no fraction: `64 MiB`, `1 000 bytes`.
+/// Formats a size in the largest unit that needs no fraction: `64 MiB`, `1 000 bytes`.
 pub fn bytes(number: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     let fitting = UNITS
@@ -27,7 +27,7 @@ pub fn bytes(number: u64) -> String {
     }
 }
 
-/// Money and tokens of an amount, as far as there are any.
+/// Formats the tokens and money of an amount.
 pub fn cost(amount: &Amount) -> String {
     let tokens = format!(
         "{} tokens in, {} out",
@@ -37,7 +37,7 @@ pub fn cost(amount: &Amount) -> String {
     format!("{tokens}, {}", money(amount.usd_micro))
 }
 
-/// Every dimension of an amount that is not zero.
+/// Formats an amount's tokens and money, followed by its non-zero counts of steps, tool calls, search steps and agents.
 pub fn amount(amount: &Amount) -> String {
     let mut parts = vec![cost(amount)];
     for (number, noun) in [
@@ -53,7 +53,8 @@ pub fn amount(amount: &Amount) -> String {
     parts.join(", ")
 }
 
-/// Returns labelled lines that break a cost down: what caching did, and what was counted or booked at its upper bound.
+/// Returns labelled lines that break down a cost: the effect of caching, the part that providers counted, and the part
+/// that was charged at its upper bound.
 pub fn billing(spent: &Amount, billing: &Billing) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
     if billing.tokens_cached > 0 || billing.tokens_cache_written > 0 {
@@ -80,24 +81,25 @@ pub fn billing(spent: &Amount, billing: &Billing) -> Vec<(&'static str, String)>
     lines
 }
 
-/// A moment to the second.
+/// Formats a timestamp to the second.
 pub fn moment(at: Timestamp) -> String {
     let text = at.to_string();
     text.get(..19).unwrap_or(&text).replace('T', " ")
 }
 
-/// A text whose characters cannot steer a terminal: names of files and words of models may hold anything. Line feeds and
-/// tabs stay.
+/// Replaces characters that could control a terminal, since file names and model output may contain anything. Line
+/// feeds and tabs are preserved.
 pub fn harmless(text: &str) -> Cow<'_, str> {
     replaced(text, |letter| steers(letter) && !matches!(letter, '\n' | '\t'))
 }
 
-/// A name on one line that cannot steer a terminal; what is no letter of a line is shown as in briefs.
+/// Like [`harmless`], but also replaces line feeds and tabs, so that the result is one line. As in briefs, the
+/// replacement is U+FFFD.
 pub fn name(text: &str) -> Cow<'_, str> {
     replaced(text, steers)
 }
 
-/// Control characters, and those that turn the direction of what follows.
+/// Whether a character is a control character or changes the text direction.
 fn steers(letter: char) -> bool {
     letter.is_control() || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
@@ -110,7 +112,8 @@ fn replaced(text: &str, is_foreign: impl Fn(char) -> bool) -> Cow<'_, str> {
     }
 }
 
-/// Returns millionths of a dollar in cents, or below ten cents with two significant digits. JSON has the exact amount.
+/// Formats millionths of a dollar to the cent, or below ten cents to two significant digits. JSON output has the exact
+/// amount.
 pub fn money(usd_micro: u64) -> String {
     let unit = 10_u64.pow(usd_micro.max(10).ilog10().min(5) - 1);
     let rounded = usd_micro.saturating_add(unit / 2) / unit * unit;

@@ -1,8 +1,9 @@
-//! Where long documents are cut.
+//! Splits long documents into segments.
 //!
-//! A document is read in segments, each parsed by itself, so that a file of any length costs the memory of one
-//! segment. Segments end between paragraphs where they can, else between lines, else between words. A table row that fits into a segment is never cut. What holds no
-//! passages and cannot be cut (a script, an image inside a tag) may lie between two segments.
+//! Each segment is parsed independently, so reading a file of any length needs memory for only one segment. A segment
+//! preferably ends between paragraphs, otherwise between lines, otherwise between words. A table row that fits into a
+//! segment is never split. Content that has no passages and cannot be split (a script, an image inside a tag) may be
+//! left out between two segments.
 
 use std::sync::Arc;
 
@@ -12,28 +13,27 @@ use super::parse::values::{self, Cells, Edges, Resume};
 use super::parse::{Inside, lines, markdown};
 use super::render::Range;
 
-/// How far before a cut the end of a line is looked for, with the hyphen before it.
+/// Number of bytes before a split point that are checked for a hyphen at the end of a line.
 const LINE_END_BYTES: usize = 8;
 
-/// A segment of a text, and what the text before it has left open, where its own parser does not tell.
+/// A segment's range, and the construct that is open at its start if the format's parser does not track that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Piece {
     pub(super) range: Range,
     pub(super) inside: Option<Inside>,
 }
 
-/// A place where a document may be cut, in ascending order of their starts.
+/// A candidate split point. Candidates must be offered in ascending order of their start.
 #[derive(Clone, Copy)]
 enum Mark {
-    /// Between two paragraphs.
+    /// A paragraph boundary.
     Block(usize),
-    /// Between two lines.
     Line(usize),
-    /// Never inside this range, and no passage is lost where it is left out.
+    /// A range that must not be split. It has no passages, so it can be left out.
     Opaque(Range),
 }
 
-/// Cuts a whole text into segments of about `chunk` bytes, a quarter more at most.
+/// Splits a text into segments of about `chunk` bytes, and at most 25% more.
 pub(super) fn segments(format: Format, text: &str, chunk: usize) -> Vec<Piece> {
     let mut cutter = Cutter::new(text, chunk);
     if text.len() <= cutter.max {
@@ -80,7 +80,7 @@ struct Cutter<'a> {
     line: Option<usize>,
     /// The start of the open table row, unless the segment starts there or later.
     row: Option<usize>,
-    /// End of the last opaque range: words are looked for only after it.
+    /// End of the last opaque range. Word boundaries are only searched for after it.
     clear: usize,
     done: Vec<Range>,
 }
@@ -104,7 +104,7 @@ impl<'a> Cutter<'a> {
     fn offer(&mut self, mark: Mark) {
         match mark {
             Mark::Block(at) => {
-                // A row of this size arranges a page, and is cut between its paragraphs.
+                // A row this large is page layout, so allow splits between its paragraphs.
                 self.row.take_if(|row| at - *row >= self.chunk);
                 self.reach(at);
                 if self.row.is_some() {
@@ -137,7 +137,7 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// Offers the start of a line, which may be a table row. A rule stays with the row above it.
+    /// Offers the start of a line, which may be a table row. A horizontal rule stays with the row above it.
     fn offer_line(&mut self, mark: Mark, line: &str) {
         let (Mark::Block(at) | Mark::Line(at) | Mark::Opaque((at, _))) = mark;
         if self.row.is_some_and(|row| at - row < self.min) && continues_row(line) {
@@ -161,7 +161,7 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// Cuts until what lies before `at` fits into one segment.
+    /// Emits segments until the remaining text before `at` fits into one.
     fn reach(&mut self, at: usize) {
         while at - self.start > self.max {
             let place = self
@@ -183,13 +183,13 @@ impl<'a> Cutter<'a> {
         self.row.take_if(|row| *row <= next);
     }
 
-    /// Whether a hyphen at the end of a line stands right before, and the word goes on.
+    /// Whether a split at `at` would divide a word that is hyphenated at the end of a line.
     fn parts_word(&self, at: usize) -> bool {
         let before = self.text.as_bytes()[at.saturating_sub(LINE_END_BYTES)..at].trim_ascii_end();
         matches!(before, [.., letter, b'-'] if letter.is_ascii_alphanumeric() || !letter.is_ascii())
     }
 
-    /// The last place between two words that keeps the segment below its bound, or between two characters.
+    /// Returns the last word boundary within the segment's size limit, or a character boundary if there is none.
     fn word_end(&self, limit: usize) -> usize {
         let from = (self.start + self.min).max(self.clear);
         let until = (self.start + self.max).min(limit);
@@ -226,7 +226,7 @@ fn starts_row(line: &str) -> bool {
     line.contains('|') || content.starts_with("* - ") || content.starts_with("<tr")
 }
 
-/// Whether a line belongs to the row above it: a rule, or a cell of a list table or of HTML.
+/// Whether a line belongs to the row above it: a horizontal rule, or a cell of a list table or HTML table.
 fn continues_row(line: &str) -> bool {
     let content = line.trim_start();
     let is_item = content.len() < line.len() && content.starts_with("- ");
@@ -247,7 +247,7 @@ fn mark_lines(text: &str, offer: &mut dyn FnMut(Mark, &str)) {
     }
 }
 
-/// Separated values are cut between rows. If a row is too long for that, the next segment resumes inside of it.
+/// Splits delimiter-separated values between rows. If a row is too long, the next segment resumes inside it.
 fn values_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
     let delimiter = values::delimiter(text);
     let cells = || Cells::new(text, 0, delimiter, Edges::default());
@@ -275,7 +275,7 @@ fn values_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
     cutter.finish().into_iter().map(with_position).collect()
 }
 
-/// Values of JSON end with a comma or a line outside of strings.
+/// Offers a split after each comma and newline outside JSON strings.
 fn mark_values(text: &str, cutter: &mut Cutter<'_>) {
     let mut in_string = false;
     let mut escaped = false;
@@ -290,12 +290,12 @@ fn mark_values(text: &str, cutter: &mut Cutter<'_>) {
     }
 }
 
-/// Blocks of Markdown begin after a blank line at the left margin. A listing is cut between its lines, and what comes
-/// after the cut knows its fence; a fence that says it holds Markdown fences nothing.
+/// Splits Markdown between blocks, which start at the left margin after a blank line. A fenced code block is split
+/// between lines, and the next segment records its fence. A fence whose language is Markdown is ignored.
 fn markdown_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
     let mut after_blank = false;
     let mut fence: Option<(usize, &str)> = None;
-    // A marker may be as long as a line, and is kept once for all segments of its listing.
+    // A marker can be as long as a line, so all segments of a code block share one copy.
     let mut listings: Vec<(Range, Arc<str>)> = Vec::new();
     for (at, line) in lines::of(text) {
         let is_closing = fence.is_some_and(|(_, marker)| markdown::closes(line, marker));
@@ -324,7 +324,7 @@ fn markdown_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
         }
         after_blank = content.is_empty();
     }
-    // A fence that is never closed fences nothing.
+    // An unclosed fence is ignored.
     let listing_at = |at: usize| {
         let next = listings.partition_point(|(range, _)| range.1 <= at);
         listings.get(next).filter(|(range, _)| range.0 <= at)
@@ -339,7 +339,7 @@ fn markdown_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
     cutter.finish().into_iter().map(with_fence).collect()
 }
 
-/// Passages of a page begin and end with tags; tags themselves and what is left out are never cut.
+/// Splits HTML or XML at the tags that delimit passages. Tags and omitted content are never split.
 fn page_segments(text: &str, dialect: Dialect, mut cutter: Cutter<'_>) -> Vec<Piece> {
     let outline = Outline::new(text, dialect, None);
     let mut done = 0;
@@ -366,7 +366,7 @@ fn page_segments(text: &str, dialect: Dialect, mut cutter: Cutter<'_>) -> Vec<Pi
     cutter.finish().into_iter().map(with_elements).collect()
 }
 
-/// Long text between two tags may be cut where its lines end.
+/// Offers a split at each line end in the text between two tags.
 fn mark_text(text: &str, start: usize, cutter: &mut Cutter<'_>) {
     for at in memchr::memchr_iter(b'\n', text.as_bytes()) {
         cutter.offer(Mark::Line(start + at + 1));

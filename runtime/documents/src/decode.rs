@@ -1,17 +1,17 @@
-//! A stretch of a file as text, and the way back from places in the text to places in the file.
+//! Decodes a range of a file, and maps text offsets back to file offsets.
 
 use anthill_contracts::job::document::Encoding;
 use anthill_text::encoding;
 
-/// A stretch of a file, decoded.
+/// The decoded text of a range of a file.
 pub(super) struct Decoded {
     inner: encoding::Decoded,
     base: u64,
 }
 
 impl Decoded {
-    /// Decodes bytes that begin at `base` in their file; `None` where they are not what `encoding` says. A byte order
-    /// mark at the start of a file is no text, and keeps its room.
+    /// Decodes `bytes`, which start at file offset `base`. Returns `None` if they are not valid in `encoding`. A byte
+    /// order mark at the start of the file is omitted from the text but counts towards file offsets.
     pub(super) fn new(mut bytes: Vec<u8>, mut base: u64, encoding: Encoding) -> Option<Self> {
         let mark = mark(encoding);
         if base == 0 && !mark.is_empty() && bytes.starts_with(mark) {
@@ -24,23 +24,22 @@ impl Decoded {
         })
     }
 
-    /// The text.
     pub(super) fn text(&self) -> &str {
         self.inner.text()
     }
 
-    /// Where in the file the character stands that begins at this place of the text.
+    /// Returns the file offset of the character that starts at text offset `at`.
     pub(super) fn start(&self, at: usize) -> u64 {
         self.base + self.inner.start(at) as u64
     }
 
-    /// Where in the file the character ends that ends at this place of the text.
+    /// Returns the file offset just past the character that ends at text offset `at`.
     pub(super) fn end(&self, at: usize) -> u64 {
         self.base + self.inner.end(at) as u64
     }
 }
 
-/// The byte order mark of an encoding, if it has one.
+/// Returns the encoding's byte order mark, or an empty slice if it has none.
 pub(super) const fn mark(encoding: Encoding) -> &'static [u8] {
     match encoding {
         Encoding::Utf8 => b"\xef\xbb\xbf",

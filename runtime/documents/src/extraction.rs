@@ -1,7 +1,7 @@
-//! The extracted texts of one job's PDF, Office and mail files.
+//! Storage for the text extracted from one job's PDF, Office and mail files.
 //!
 //! Each text is extracted once and appended to an unlinked temporary file, so memory does not grow with the number of
-//! documents. A cache was rejected: every search would extract the evicted documents again.
+//! documents. An evicting cache is not used, because every search would extract the evicted documents again.
 
 use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
@@ -21,16 +21,15 @@ pub(super) struct Extraction {
     spool: Mutex<SpooledTempFile>,
 }
 
-/// A document's text and locations in the temporary file.
+/// A handle to a document's text and locations in the temporary file.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Spooled {
-    /// Hash of the text.
     pub(super) digest: Digest,
     text: Place,
     locations: Place,
 }
 
-/// Reads a range of the temporary file.
+/// A reader over a range of the temporary file.
 pub(super) struct SpoolReader<'a> {
     spool: &'a Mutex<SpooledTempFile>,
     rest: Place,
@@ -87,8 +86,8 @@ impl Extraction {
 }
 
 impl Spooled {
-    /// Returns the digest of a document from that of its file. It covers the text, so work on what another version extracted
-    /// from the same file is not reused.
+    /// Combines the file's digest with the text's to form the document's digest. Including the text prevents reuse of
+    /// work that was based on another version's extraction of the same file.
     pub(super) fn with_file(&self, file: Digest) -> Digest {
         Digest::of_parts([file.as_bytes().as_slice(), self.digest.as_bytes()])
     }

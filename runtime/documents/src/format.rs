@@ -1,23 +1,23 @@
-//! What kind of text a file is, told by its name first and by its first signs where the name says nothing.
+//! File format detection: by name, or by the first bytes if the name is not recognized.
 //!
-//! The name wins because content misleads: a README that begins with `<p align="center">` is still Markdown.
+//! The name takes precedence because content can mislead: a README that starts with `<p align="center">` is still
+//! Markdown.
 
 use anthill_contracts::job::document::DocumentKind;
 
 use super::parse::settings::Dialect;
 use super::parse::{html, json};
 
-/// A page of more tags is read as it stands: each of them takes about a hundred bytes while the page is cut.
+/// Markup with more tags is read as plain text, because each tag needs about 100 bytes of memory during splitting.
 const TAGS_MAX: usize = 4 * 1024 * 1024;
 
-/// How comments are written in one family of languages.
+/// The comment syntax of a family of languages.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Comments {
     /// Markers that make the rest of the line a comment.
     pub(super) line: &'static [&'static str],
-    /// Opening and closing markers.
     pub(super) block: &'static [(&'static str, &'static str)],
-    /// Quotes of strings that are documentation where a statement begins with them.
+    /// Quotes that delimit a docstring if they start a statement.
     pub(super) docstrings: &'static [&'static str],
 }
 
@@ -57,38 +57,38 @@ const PERCENT: Comments = Comments {
     docstrings: &[],
 };
 
-/// How a file is read.
+/// The format of an input file, which selects its parser.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Markdown,
     /// Markdown with components, in which indentation does not mark code.
     Mdx,
     Html,
-    /// A page in parts, which a program puts together.
+    /// A Vue or Svelte component.
     Component,
-    /// Markup whose names mean nothing to us.
+    /// Markup whose element names have no known meaning.
     Xml,
     Source(&'static Comments),
-    /// JSON and its relatives.
+    /// JSON and related formats.
     Json,
-    /// YAML, TOML, INI and their relatives.
+    /// YAML, TOML, INI and related formats.
     Settings(Dialect),
-    /// Separated values.
+    /// Delimiter-separated values.
     Table,
     Subtitles,
-    /// A passage for each line.
+    /// One passage per line.
     Log,
-    /// Text whose line ends are the writer's own: a source file without a comment in it.
+    /// Text whose line breaks are preserved. Used for source files without comments.
     Listing,
     /// Plain text and reStructuredText.
     Text,
     AsciiDoc,
-    /// The text that was extracted from a PDF, Office or mail file.
+    /// Text extracted from a PDF, Office or mail file.
     Extracted,
 }
 
 impl Format {
-    /// The format of a file with this name and this text.
+    /// Detects the format of a file from its path and content.
     pub(super) fn of(path: &str, text: &[u8]) -> Self {
         match Self::by_look(path, text) {
             Self::Json if !json::is_data(text) => Self::Text,
@@ -111,13 +111,13 @@ impl Format {
         by_extension(extension).unwrap_or_else(|| by_content(text))
     }
 
-    /// The ways to read such a file, until one finds text: a source file without a comment is read as it stands.
+    /// Returns the formats to try, in order, until one yields text. A source file without comments is read verbatim.
     pub(super) fn attempts(self) -> impl Iterator<Item = Self> {
         let otherwise = matches!(self, Self::Source(_)).then_some(Self::Listing);
         std::iter::once(self).chain(otherwise)
     }
 
-    /// Whether the parser of one segment tells what it leaves open for the next; else the cut tells.
+    /// Whether the parser reports the construct that a segment leaves open for the next. If not, the splitter does.
     pub(super) const fn hands_on(self) -> bool {
         !matches!(
             self,
@@ -125,7 +125,6 @@ impl Format {
         )
     }
 
-    /// The word that other parts know it by.
     pub(super) const fn kind(self) -> DocumentKind {
         match self {
             Self::Markdown | Self::Mdx => DocumentKind::Markdown,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::job::document::{SkipReason, Skipped};
 
-/// Most parts that one entry of a listing names.
+/// Maximum number of parts that one skipped entry names.
 const NAMED_MAX: usize = 3;
 
 /// Reasons that a note can give.
@@ -21,7 +21,7 @@ const REASONS: [SkipReason; 8] = [
     SkipReason::Empty,
 ];
 
-/// The unread parts of one document, described per reason.
+/// The unread parts of one document, grouped by reason.
 #[derive(Debug, Default)]
 pub(super) struct Gaps(Vec<(SkipReason, String)>);
 
@@ -55,7 +55,7 @@ impl Gaps {
 pub(super) fn note(line: &str) -> Option<(&str, SkipReason)> {
     let inner = line.strip_prefix('[')?.strip_suffix(".]")?;
     let (part, words) = inner.rsplit_once(" was not read: ")?;
-    // Texts that earlier releases have stored.
+    // Earlier releases stored texts with this wording.
     let stored = words
         .starts_with("an old Office format")
         .then_some(SkipReason::OldFormat);

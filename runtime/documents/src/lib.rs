@@ -1,9 +1,9 @@
-//! A job's input documents on disk: the [`Sources`] port over folders and files.
+//! The file system implementation of the [`Sources`] port, which reads a job's input documents.
 //!
-//! Documents are judged once and read in segments afterwards. Nothing but a whole file at its first look is ever
-//! held, and only one of those at a time, so the memory stays that of the largest file however many readers work
-//! at once. Mapping files into memory was rejected: it needs `unsafe`, and a file that shrinks would kill the
-//! process. Every offset is a byte of the file as stored on disk, whatever its encoding, or of its extracted text.
+//! Each document is scanned once and then read in segments. A whole file is only in memory during its scan, and scans
+//! run one at a time, so the largest file limits memory use regardless of the number of concurrent readers. Memory
+//! mapping is not used, because it needs `unsafe` and a file that shrinks would kill the process. All offsets are byte
+//! offsets into the file as stored, whatever its encoding, or into its extracted text.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -54,23 +54,23 @@ mod table;
 mod window;
 pub mod workspace;
 
-/// Bounds on what is read at once.
+/// Size limits for input files and their chunks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SourceLimits {
-    /// Files above this many bytes are skipped and named.
+    /// Larger files are reported as skipped.
     pub file_bytes_max: u64,
-    /// Longer documents are cut into chunks of about this many bytes; taken as at least
-    /// [`Self::CHUNK_BYTES_MIN`] and at most [`Self::CHUNK_BYTES_MAX`].
+    /// Approximate size of the chunks that longer documents are split into. Clamped between [`Self::CHUNK_BYTES_MIN`]
+    /// and [`Self::CHUNK_BYTES_MAX`].
     pub chunk_bytes: u64,
 }
 
 impl SourceLimits {
-    /// Smallest chunk; below it a paragraph would not fit.
+    /// Minimum chunk size. A smaller chunk would not fit a paragraph.
     pub const CHUNK_BYTES_MIN: u64 = 1024;
-    /// Largest chunk; readers hold one each.
+    /// Maximum chunk size. Each reader holds one chunk in memory.
     pub const CHUNK_BYTES_MAX: u64 = 256 * 1024;
 
-    /// The limits that a spec's work section asks for.
+    /// Returns the limits configured in the `work` section of a spec.
     pub const fn of(work: &WorkSpec) -> Self {
         Self {
             file_bytes_max: work.file_bytes_max,
@@ -92,12 +92,12 @@ impl Default for SourceLimits {
     }
 }
 
-/// Folders and files on disk as the inputs of one job.
+/// The folders and files on disk that are one job's inputs.
 ///
-/// With one input, paths are those below it; with several, each begins with the name of its input's folder or
-/// file (`name~2` where two have the same name). Hidden files and folders, whose names begin with a dot, are no part
-/// of an input; `.gitignore` files are not obeyed; symbolic links are named as skipped and never followed, except that
-/// an input itself may be reached over one.
+/// With one input, paths are relative to it. With several, each path starts with the name of its input's folder or file
+/// (`name~2` if two have the same name). Files and folders whose names start with a dot are excluded, and `.gitignore`
+/// files have no effect by default. Symbolic links are reported as skipped and never followed, but the path of an input
+/// itself may contain one.
 pub struct FolderSources {
     roots: Roots,
     limits: SourceLimits,
@@ -105,15 +105,15 @@ pub struct FolderSources {
     /// Mail files that an earlier release listed as plain text. The job's recorded offsets refer to the file.
     unextracted: Mutex<HashSet<String>>,
     judged: Mutex<HashMap<String, (Fingerprint, Verdict)>>,
-    /// The paths that were found when a file was named in another form.
+    /// Cached input paths, used to resolve inexact file names.
     names: Mutex<Option<Arc<[String]>>>,
     /// Held while a whole file is in memory.
     whole_file: Mutex<()>,
 }
 
 impl FolderSources {
-    /// Opens the inputs. Fails where one does not exist or a glob does not parse; what the inputs hold is looked
-    /// at by [`Sources::list`].
+    /// Opens the inputs without reading them, which is left to [`Sources::list`]. Fails if an input does not exist or a
+    /// glob is invalid.
     pub fn open(inputs: &[InputSpec], limits: SourceLimits) -> Result<Self, SourceError> {
         Ok(Self {
             roots: Roots::open(inputs)?,
@@ -126,21 +126,22 @@ impl FolderSources {
         })
     }
 
-    /// Replaces the names with which the paths of several inputs begin, for the inputs that have a label.
+    /// Uses each input's label, if it has one, as its path prefix. Paths only have a prefix if there are several
+    /// inputs.
     #[must_use]
     pub fn labelled(mut self, labels: &[Option<&str>]) -> Self {
         self.roots.label(labels);
         self
     }
 
-    /// The same inputs without what this program has written itself.
+    /// Excludes the files that anthill itself generated.
     #[must_use]
     pub fn without(mut self, own: OwnOutput) -> Self {
         self.roots.leave_out(own);
         self
     }
 
-    /// Returns the paths and contents of the files that a workspace would hold, without its links.
+    /// Returns the paths and contents of the files that a workspace would hold, excluding symbolic links.
     pub fn workspace_files(&self, workspace: &WorkspaceSpec) -> Result<Vec<(String, Vec<u8>)>, SourceError> {
         let files = self.roots.copy(workspace)?.0.into_iter();
         let files = files.filter(|(_, entry)| entry.kind != Kind::Link);
@@ -156,7 +157,7 @@ impl FolderSources {
         self
     }
 
-    /// Reads the files that `extractor` recognizes through their extracted text, which is held in an unlinked file in
+    /// Reads the files that `extractor` recognizes through their extracted text, which is stored in an unlinked file in
     /// `temporary`.
     #[must_use]
     pub fn with_extractor(mut self, extractor: Arc<dyn Extractor>, temporary: &Path) -> Self {
@@ -164,7 +165,7 @@ impl FolderSources {
         self
     }
 
-    /// Judges a file, from memory where it has not changed since the last time.
+    /// Scans a file, or returns the cached result if the file has not changed.
     fn judge(&self, path: &str) -> Result<Verdict, SourceError> {
         let (file, metadata) = self.roots.open_file(path)?;
         let fingerprint = Fingerprint::of(&metadata);
@@ -172,7 +173,7 @@ impl FolderSources {
             return Ok(verdict);
         }
         let _alone = lock(&self.whole_file);
-        // Another reader may have judged it while this one waited.
+        // Another reader may have scanned the file while this one waited for the lock.
         if let Some(verdict) = self.known(path, fingerprint) {
             return Ok(verdict);
         }
@@ -202,7 +203,7 @@ impl FolderSources {
         (*known == fingerprint).then(|| verdict.clone())
     }
 
-    /// Reads a whole file and judges it; the caller holds `whole_file`.
+    /// Reads and scans a whole file. The caller must hold `whole_file`.
     fn look(&self, path: &str, file: &File) -> Result<Verdict, SourceError> {
         let failed = |error: &io::Error| refusal(path, error);
         let length = file.metadata().map_err(|error| failed(&error))?.len();
@@ -243,7 +244,7 @@ impl FolderSources {
         Ok(verdict)
     }
 
-    /// Opens what the offsets of a document refer to at `start`: its extracted text, or else its file.
+    /// Opens a document's content at offset `start`: its extracted text if it has one, otherwise its file.
     fn content(
         &self,
         path: &str,
@@ -260,7 +261,7 @@ impl FolderSources {
         Ok(Box::new(file))
     }
 
-    /// Returns the header of the table row at a place, if there is one.
+    /// Returns the header of the table row at `place`, if any.
     fn header(&self, path: &str, scan: &Scan, place: Place) -> Result<Option<String>, SourceError> {
         let page = self.page(path, scan, &scan.segments[scan.segment_at(place.start)])?;
         let renderings = page.renderings.iter();
@@ -269,7 +270,7 @@ impl FolderSources {
         Ok(row.and_then(|row| row.structure.header.filter(|header| *header != row.text)))
     }
 
-    /// The text of one segment, as it was when its file was judged.
+    /// Reads and decodes a segment. Fails if it has changed since the file was scanned.
     fn segment(&self, path: &str, scan: &Scan, segment: &Segment) -> Result<Decoded, SourceError> {
         let changed = || SourceError::Changed {
             path: path.to_owned(),
@@ -282,7 +283,7 @@ impl FolderSources {
         Decoded::new(bytes, segment.start, scan.encoding).ok_or_else(changed)
     }
 
-    /// A segment with its passages.
+    /// Reads a segment and parses its passages.
     fn page(&self, path: &str, scan: &Scan, segment: &Segment) -> Result<Page, SourceError> {
         let decoded = self.segment(path, scan, segment)?;
         let renderings = parse::parse(scan.format, decoded.text(), &segment.context).renderings;
@@ -296,14 +297,14 @@ impl FolderSources {
         })
     }
 
-    /// Looks for a quotation as the bytes it is, which leads to its segment without reading those before.
+    /// Searches for the encoded bytes of a quotation, which finds its segment without parsing the earlier ones.
     fn locate_bytes(
         &self,
         path: &str,
         scan: &Scan,
         wanted: &Quotation<'_>,
     ) -> Result<Option<(Place, String)>, SourceError> {
-        // Where a character may be a part of another one, equal bytes prove nothing.
+        // A byte match proves nothing if one character's encoding can occur inside another's.
         let is_sure = encoding::is_self_synchronous(scan.encoding);
         let Some(needle) = encoding::encode(wanted.text(), scan.encoding).filter(|_| is_sure) else {
             return Ok(None);
@@ -315,7 +316,7 @@ impl FolderSources {
             let end = start + needle.len() as u64 + around;
             let first = scan.segment_at(start.saturating_sub(around));
             let last = scan.segment_at(end);
-            // Each stretch is looked at once, with all that it says.
+            // Search each range of segments only once, because one search covers all of its matches.
             if looked_at.replace((first, last)) != Some((first, last)) {
                 found = self.find_exactly(path, scan, first, last, wanted);
             }
@@ -326,7 +327,7 @@ impl FolderSources {
         found.transpose()
     }
 
-    /// Where some segments of a document have the very letters of a quotation.
+    /// Searches the segments `first..=last` for an exact match of a quotation.
     fn find_exactly(
         &self,
         path: &str,
@@ -352,7 +353,7 @@ impl FolderSources {
         spread?.find_exactly(wanted, beside).map(Ok)
     }
 
-    /// Looks for a quotation as people read it.
+    /// Searches the parsed text of every segment for a quotation, allowing inexact matches.
     fn locate_words(
         &self,
         path: &str,
@@ -375,7 +376,7 @@ impl FolderSources {
         Ok(None)
     }
 
-    /// The paths of the inputs, as they were when they were last looked at.
+    /// Returns the input paths found by the most recent directory walk.
     fn names(&self) -> Result<Arc<[String]>, SourceError> {
         if let Some(names) = lock(&self.names).as_ref() {
             return Ok(Arc::clone(names));
@@ -433,9 +434,9 @@ impl Sources for FolderSources {
                     continue;
                 }
                 Ok(Verdict::Skipped(reason)) => reason,
-                // It says nothing of the file.
+                // This error is not caused by the file, so it must not be reported as skipped.
                 Err(error @ SourceError::DescriptorsExhausted { .. }) => return Err(error),
-                // It was taken away while the inputs were listed: there is nothing to read and nothing to tell.
+                // The file was deleted during the listing, so there is nothing to read or report.
                 Err(SourceError::Missing { .. }) => continue,
                 Err(SourceError::Outside { .. }) => SkipReason::SymbolicLink,
                 Err(error) => {
@@ -491,7 +492,7 @@ impl Sources for FolderSources {
         read_at_most(path, self.content(path, scan.as_deref(), start)?, bytes_max)
     }
 
-    /// Quotations below 8 characters (4 in scripts without spaces) or above 2000 are not looked for.
+    /// Ignores quotations shorter than 8 characters (4 in scripts without spaces) or longer than 2000.
     fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError> {
         let Verdict::Document(scan) = self.judge(path)? else {
             return Ok(None);
@@ -567,7 +568,7 @@ fn place(decoded: &Decoded, (start, end): Range) -> Place {
     }
 }
 
-/// The maps hold whole values only, so a panic elsewhere cannot have left them half changed.
+/// Ignores poisoning: values are inserted whole, so a panic cannot leave the maps inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

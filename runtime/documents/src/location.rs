@@ -1,4 +1,4 @@
-//! Names the pages, slides or cells that a range of extracted text came from.
+//! Maps ranges of extracted text to the pages, slides or cells that they came from.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
@@ -28,14 +28,13 @@ pub(super) fn name<R: Read>(
     })
 }
 
-/// The end of a range that a point marks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Edge {
     First,
     Last,
 }
 
-/// The smallest part of the original that holds one byte of the text.
+/// The smallest part of the original document that contains a given byte of the extracted text.
 #[derive(Debug, PartialEq, Eq)]
 enum Point<'a> {
     Numbered(&'static str, u32),
@@ -94,7 +93,7 @@ fn cells_before(text: impl Read, edge: Edge) -> io::Result<(usize, usize)> {
     for (number, next) in BufReader::new(text).split(b'\n').enumerate() {
         (rows, line) = (number, next?);
     }
-    // A range that ends with a cell's border does not include the next cell.
+    // A range that ends at a cell's border does not include the next cell.
     while edge == Edge::Last && matches!(line.last(), Some(b' ' | b'|')) {
         line.pop();
     }
@@ -111,7 +110,7 @@ fn letters(mut column: usize) -> String {
     letters
 }
 
-/// Returns a sheet's name as a formula would spell it.
+/// Quotes a sheet name as a spreadsheet formula would.
 fn quoted(sheet: &str) -> String {
     let is_word = sheet
         .chars()

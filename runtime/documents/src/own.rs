@@ -1,13 +1,13 @@
-//! What this program has written itself, which is no document of anybody.
+//! Excludes the files that anthill generated from a job's inputs.
 //!
-//! A brief that lies where a job reads would be quoted as a second source of what it says. Left out are the data
-//! directory, the folders that were made for results, and single files where results were written beside documents.
-//! What callers have sent lies in the data directory as well, and is read where a job names it.
+//! Otherwise a brief saved in an input folder would be quoted as a second source for its own claims. The exclusions are
+//! the data directory, folders created for results, and result files written next to documents. Uploads are also stored
+//! in the data directory, but are read if a job names them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Paths that are never read as inputs; all of them absolute and free of symbolic links.
+/// Paths that are excluded from inputs. All must be absolute and free of symbolic links.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OwnOutput {
     data: BTreeSet<PathBuf>,
@@ -17,23 +17,23 @@ pub struct OwnOutput {
 }
 
 impl OwnOutput {
-    /// Leaves a data directory out, wherever an input begins.
+    /// Excludes a data directory, even from inputs that are inside it.
     pub fn add_data(&mut self, folder: PathBuf) {
         self.data.insert(folder);
     }
 
-    /// Lets inputs be read that begin in this folder of a data directory: it holds what callers have sent.
+    /// Allows inputs inside `folder`, a folder of the data directory that holds uploads.
     pub fn add_received(&mut self, folder: PathBuf) {
         self.received.insert(folder);
     }
 
-    /// Leaves an output folder out of every input above it. An input that is this folder, or lies in it, was named by
-    /// a person who wants it read, and is read but for single files.
+    /// Excludes an output folder from every input above it. An input that is this folder or is inside it was named on
+    /// purpose, so it is read, except for individually excluded files.
     pub fn add_folder(&mut self, folder: PathBuf) {
         self.folders.insert(folder);
     }
 
-    /// Leaves one file out.
+    /// Excludes a single file.
     pub fn add_file(&mut self, file: PathBuf) {
         self.files.insert(file);
     }
@@ -42,7 +42,7 @@ impl OwnOutput {
         self.received.iter().any(|folder| base.starts_with(folder))
     }
 
-    /// Whether `full`, which lies in the input `base` or is it, was written by this program.
+    /// Whether the path `full`, at or below the input `base`, is excluded as generated.
     pub(super) fn holds(&self, base: &Path, full: &Path) -> bool {
         let is_received = self.is_received(base);
         let is_left_out = |above: &Path| {

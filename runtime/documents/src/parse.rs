@@ -1,7 +1,7 @@
-//! Segments of documents as passages: paragraphs, items and table rows with their places and headings.
+//! Parses document segments into passages: paragraphs, list items and table rows, with their offsets and headings.
 //!
-//! A segment is parsed by itself. What it inherits from the text before it is in its [`Context`], which the parser
-//! of one segment hands to the next; so any segment can be read alone, in any order, with the same result.
+//! Everything that a segment inherits from the preceding text is in its [`Context`], which parsing the previous segment
+//! produces. Any segment can therefore be parsed alone, in any order, with the same result.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,16 +29,14 @@ mod subtitles;
 mod table;
 pub(super) mod values;
 
-/// What a segment inherits from the text before it.
+/// The parser state that a segment inherits from the preceding text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Context {
-    /// The nearest heading above.
+    /// The nearest preceding heading.
     pub(super) heading: Option<Arc<str>>,
-    /// Whether anything stands before it.
     pub(super) place: Position,
-    /// What the text before it left open.
     pub(super) inside: Option<Inside>,
-    /// Whether it starts inside of a line, so that its first line has no indentation of its own.
+    /// Whether the segment starts in the middle of a line, so that leading spaces are not indentation.
     is_in_line: bool,
     headings: Headings,
     tables: Tables,
@@ -46,48 +44,40 @@ pub(super) struct Context {
     markdown: markdown::Open,
 }
 
-/// What one segment leaves open for the next one.
+/// A construct that one segment leaves open for the next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Inside {
-    /// A comment or string of a program.
+    /// A comment or string in source code.
     Source(source::Inside),
-    /// Elements of a page.
     Page(html::Around),
-    /// Listings in Markdown.
     Listing(markdown::Fences),
-    /// A string of JSON.
     String(json::OpenString),
-    /// A text of several lines in settings.
+    /// A multi-line string in a settings file.
     Text(settings::OpenText),
-    /// A file of separated values.
     Values(values::Resume),
     /// Code or a table in plain text.
     Prose(prose::Block),
-    /// A block of extracted text.
     Extracted(extracted::Block),
 }
 
-/// Where in its document a segment stands.
+/// The position of a segment in its document.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Position {
-    /// At its start, where front matter may stand.
+    /// The only segment that can have front matter.
     #[default]
     First,
-    /// Further on.
     Later,
 }
 
-/// A parsed segment.
 pub(super) struct Parsed {
-    /// Its paragraphs in reading order.
+    /// The passages, in reading order.
     pub(super) renderings: Vec<Rendering>,
-    /// What the next segment inherits, as far as this one can tell.
+    /// The context for the next segment. For some formats, the splitter supplies the open construct instead.
     pub(super) context: Context,
-    /// What it took: characters, tokens and moves.
+    /// The cost of parsing, counted in characters, tokens and steps.
     pub(super) work: u64,
 }
 
-/// Parses one segment.
 pub(super) fn parse(format: Format, text: &str, context: &Context) -> Parsed {
     let text = with_line_feeds(text);
     let mut page = Page {
@@ -204,8 +194,8 @@ fn parse_prose(
     prose::parse(text, dialect, open, page).map(Inside::Prose)
 }
 
-/// The text with a line feed for every line end, of the same length: carriage returns alone, NEL, and the separators
-/// of lines and paragraphs. A pair of carriage return and line feed stays, because all parsers know it.
+/// Replaces lone carriage returns, NEL, and the Unicode line and paragraph separators with line feeds, preserving byte
+/// offsets. CRLF is unchanged, because all parsers handle it.
 pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
     let is_other_end = |letter: char| script::is_line_end(letter) && letter != '\n';
     if !text.contains(is_other_end) {
@@ -215,7 +205,7 @@ pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {
-            // Some programs write two carriage returns before a line feed; all of that is one line end.
+            // Some programs write two carriage returns before a line feed. Treat that as one line ending.
             '\r' if matches!(letters.peek(), Some('\n')) => fed.push('\r'),
             '\r' if is_doubled(&letters) => fed.push(' '),
             '\r' => fed.push('\n'),
@@ -228,16 +218,15 @@ pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
     Cow::Owned(fed)
 }
 
-/// Whether a carriage return and a line feed follow.
 fn is_doubled(letters: &std::iter::Peekable<std::str::Chars<'_>>) -> bool {
     let mut ahead = letters.clone();
     ahead.next() == Some('\r') && ahead.next() == Some('\n')
 }
 
-/// Longest heading that is kept, in bytes.
+/// Longer headings are truncated.
 const HEADING_BYTES_MAX: usize = 300;
 
-/// The passages of a segment while it is parsed.
+/// Collects the passages of a segment during parsing.
 struct Page {
     renderings: Vec<Rendering>,
     current: Builder,
@@ -246,11 +235,9 @@ struct Page {
     tables: Tables,
     merged: html::Merged,
     markdown: markdown::Open,
-    /// Whether the segment starts inside of a line.
     is_in_line: bool,
-    /// Whether the current text is code.
     is_code: bool,
-    /// The last heading while no text stands under it: if none comes, it is all that is said there.
+    /// The last heading, until text follows it. If none does, the heading becomes a passage itself.
     unreported: Option<Rendering>,
     work: u64,
 }
@@ -261,7 +248,7 @@ impl Page {
         self.end_passage(None);
     }
 
-    /// Ends the current passage, which has a header if it is a table row.
+    /// Ends the current passage. `header` is set for a table row.
     fn end_passage(&mut self, header: Option<Arc<str>>) {
         if let Some(mut rendering) = self.current.take(self.heading.as_ref()) {
             rendering.role = Role {
@@ -283,7 +270,7 @@ impl Page {
         self.is_code = outside;
     }
 
-    /// Ends the current text as a heading of this level, from 1, instead of a passage.
+    /// Ends the current text as a heading instead of a passage. Levels start at 1.
     fn end_heading(&mut self, level: usize) {
         if self.current.text().contains(char::is_alphanumeric) {
             self.headings.close(level);

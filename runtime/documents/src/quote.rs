@@ -1,9 +1,9 @@
-//! Finding a quotation in a stretch of a document: first in what people read, then in the text with its markup.
+//! Finds a quotation in part of a document: first in the rendered text, then in the raw text with its markup.
 //!
-//! Passages are searched as one text, so that a quotation may go on from one item of a list to the next, as long as
-//! little else stands between them. What is returned is a range of the stretch: the file's own text, never the
-//! asker's. Whether a quotation takes whole words and numbers is judged by what people read there, however the text is
-//! written: `**un**safe` does not say "safe". Words with too much markup between them are passed over.
+//! Passages are searched as one text, so a quotation may span adjacent list items if little else separates them. The
+//! result is a range of the source, so callers get the file's text and never the query's. Word and number boundaries
+//! always come from the rendered text: `**un**safe` does not match "safe". Matches that contain too much markup are
+//! skipped.
 
 use std::cell::OnceCell;
 
@@ -13,33 +13,32 @@ use anthill_text::quotation::{Found, Haystack, Quotation};
 
 use super::render::{Range, Rendering};
 
-/// What may stand between the parts of a quotation that goes over several passages, in bytes; and how many times its
-/// own length.
+/// A match across several passages may exceed a multiple of the quotation's length by this many bytes.
 const BETWEEN_BYTES: usize = 512;
 const BETWEEN_TIMES: usize = 4;
 
-/// The longest stretch of a text that may say a quotation, in bytes.
+/// Returns the maximum size in bytes of a match that spans several passages.
 pub(super) const fn bytes_max(wanted: &Quotation<'_>) -> usize {
     wanted.text().len() * BETWEEN_TIMES + BETWEEN_BYTES
 }
 
-/// A text and its passages, ready to be searched.
+/// A text and its rendered blocks, prepared for quotation searches. Offsets count from the start of all text appended
+/// so far.
 pub(super) struct Searched {
-    /// Where the text begins to which the places belong, in the whole.
+    /// The offset at which `text` starts, after earlier text was dropped.
     begin: usize,
     text: String,
     renderings: Vec<Rendering>,
-    /// The number of the first character of each rendering.
+    /// The character index at which each rendered block starts.
     starts: Vec<usize>,
     shown: Haystack,
-    /// The text with its markup, once it was asked for.
+    /// The text with its markup, prepared on first use.
     raw: OnceCell<Haystack>,
-    /// Where a long text was cut.
+    /// The offsets at which segments were joined.
     cuts: Vec<usize>,
 }
 
 impl Searched {
-    /// Prepares a text with its passages.
     pub(super) fn new(text: &str, renderings: Vec<Rendering>) -> Self {
         Self::from(0, text.to_owned(), renderings, Vec::new())
     }
@@ -52,7 +51,7 @@ impl Searched {
         for rendering in &renderings {
             let range = rendering.range();
             if let Some(end) = end {
-                // The end of a passage has a number of its own.
+                // The gap between two passages occupies one character index.
                 let cut = cuts.partition_point(|cut| *cut < end);
                 let is_cut = cuts.get(cut).is_some_and(|cut| *cut <= range.0);
                 let between = text.get(end.saturating_sub(begin)..range.0.saturating_sub(begin));
@@ -75,17 +74,16 @@ impl Searched {
         }
     }
 
-    /// The place in the whole at which the text begins.
     pub(super) const fn begin(&self) -> usize {
         self.begin
     }
 
-    /// The place in the whole at which the text ends.
     pub(super) const fn end(&self) -> usize {
         self.begin + self.text.len()
     }
 
-    /// The last passages of at least this many bytes, and the text that follows.
+    /// Appends `text` and its rendered blocks. Retains only the last `kept` bytes of the existing text, extended back
+    /// to the start of a block.
     pub(super) fn followed_by(mut self, kept: usize, text: &str, mut renderings: Vec<Rendering>) -> Self {
         let end = self.end();
         let cut = self
@@ -108,19 +106,19 @@ impl Searched {
         Self::from(self.begin + cut, self.text, self.renderings, self.cuts)
     }
 
-    /// The words that stand in a range of the whole.
+    /// Returns the source text in a range.
     pub(super) fn words(&self, (start, end): Range) -> &str {
         &self.text[start - self.begin..end - self.begin]
     }
 
-    /// The range of the whole that says it, inside of these `bounds`, and the work that it took.
+    /// Searches for a quotation within `bounds`. Returns the range of the match and the cost of the search.
     pub(super) fn find(&self, wanted: &Quotation<'_>, bounds: Range) -> (Option<Range>, u64) {
         let is_short = |range: Range| range.1.saturating_sub(range.0) as u64 <= PLACE_BYTES_MAX;
         let fits = |range: Range| bounds.0 <= range.0 && range.1 <= bounds.1 && is_short(range);
         let is_close = |found: Found| self.shown_range(found, wanted).is_some_and(fits);
         let (found, work) = self.shown.find_where(wanted, &is_close);
         if let Some(found) = found {
-            // A marker may begin before what is kept of the text, or be too long itself.
+            // The markup may start before the retained text, or make the match too long.
             let widened = self.widened_range(found);
             let widened = widened.filter(|range| range.0 >= self.begin && is_short(*range));
             let range = widened.or_else(|| self.shown_range(found, wanted));
@@ -134,21 +132,21 @@ impl Searched {
         (found.map(|found| self.raw_range(found)), work + more)
     }
 
-    /// A range without the white space at its ends, which a character that stands for a longer range may bring along.
+    /// Trims whitespace from a range. A character that maps to a longer source range can include some.
     fn without_edges(&self, range: Range) -> Range {
         let words = self.words(range);
         let start = range.0 + words.len() - words.trim_start().len();
         (start, start + words.trim().len())
     }
 
-    /// The range of the whole that says it letter by letter, inside of these `bounds`.
+    /// Searches for an exact match of a quotation within `bounds`.
     pub(super) fn find_exactly(&self, wanted: &Quotation<'_>, bounds: Range) -> Option<Range> {
         let places = self.text.match_indices(wanted.text());
         let mut ranges = places.map(|(at, words)| (self.begin + at, self.begin + at + words.len()));
         ranges.find(|range| bounds.0 <= range.0 && range.1 <= bounds.1 && self.is_whole(*range))
     }
 
-    /// Whether no letter, word or number is cut where a range begins or ends.
+    /// Whether neither end of a range splits a letter, word or number.
     fn is_whole(&self, range: Range) -> bool {
         let is_whole = |place: usize| self.raw().is_whole_at(place - self.begin);
         is_whole(range.0) && is_whole(range.1) && self.is_whole_to_readers(range)
@@ -177,7 +175,7 @@ impl Searched {
         (self.begin + found.first, self.begin + found.last + length)
     }
 
-    /// From the first letter that was found to the last; nothing where too much stands between two passages.
+    /// Returns the source range of a match in the rendered text, or `None` if it spans passages that are too far apart.
     fn shown_range(&self, found: Found, wanted: &Quotation<'_>) -> Option<Range> {
         let (first, from) = self.rendering_of(found.first)?;
         let (last, until) = self.rendering_of(found.last)?;
@@ -187,7 +185,7 @@ impl Searched {
         (start < end && is_close).then_some((start, end))
     }
 
-    /// The same with the markers of the words in it.
+    /// Returns the source range of a match, widened to include the inline markup around its words.
     fn widened_range(&self, found: Found) -> Option<Range> {
         let (first, from) = self.rendering_of(found.first)?;
         let (last, until) = self.rendering_of(found.last)?;
@@ -199,7 +197,7 @@ impl Searched {
         Some((start, self.renderings[last].range_of(0, until).1))
     }
 
-    /// The rendering that holds a character, and the character's number in it.
+    /// Returns the index of the rendered block that contains a character, and the character's index within it.
     fn rendering_of(&self, number: usize) -> Option<(usize, usize)> {
         let at = self
             .starts
@@ -210,8 +208,7 @@ impl Searched {
     }
 }
 
-/// Writes what stands between two passages: white space, unless a long text was cut there, which may have parted a
-/// paragraph or a word.
+/// Writes the gap between two passages. It is whitespace, unless a segment boundary there split a paragraph or a word.
 fn part(folded: &mut Folded, number: usize, between: Option<&str>) {
     match between.map(|between| between.trim_matches([' ', '\t'])) {
         Some("") if between.is_some_and(str::is_empty) => {}

@@ -1,7 +1,7 @@
-//! The readers as pure functions: text in, passages with places out, and the work that it took.
+//! The parsers as pure functions from text to passages, with their offsets and the cost of parsing.
 //!
-//! A folder of files is read through [`super::FolderSources`]; this is for those who have a text in hand, such as tests
-//! that try millions of them.
+//! Use [`super::FolderSources`] to read files. This module is for text that is already in memory, such as in tests that
+//! generate millions of inputs.
 
 use anthill_text::quotation::Quotation;
 
@@ -9,27 +9,26 @@ use super::format::Format;
 use super::parse::{self, Context};
 use super::quote::Searched;
 
-/// A stretch of a text as people read it.
+/// A passage of an in-memory text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stretch {
-    /// What people read.
+    /// The rendered text, without markup.
     pub text: String,
-    /// First byte in the text that was given.
+    /// Start offset in the input, in bytes.
     pub start: usize,
-    /// Byte after the last.
+    /// End offset in the input, exclusive.
     pub end: usize,
 }
 
-/// What came of a text, and the work that it took: characters, tokens and moves.
+/// A result with the cost of computing it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counted<T> {
-    /// What came of it.
     pub value: T,
-    /// The work.
+    /// The cost, counted in characters, tokens and steps.
     pub work: u64,
 }
 
-/// The passages of a whole text, read as a file of this name would be.
+/// Parses `text` into passages, as if it were a file called `name`.
 pub fn passages(name: &str, text: &str) -> Counted<Vec<Stretch>> {
     let parsed = parse::parse(format(name, text), text, &Context::default());
     let pieces = parsed
@@ -47,8 +46,8 @@ pub fn passages(name: &str, text: &str) -> Counted<Vec<Stretch>> {
     }
 }
 
-/// Where a text, read as a file of this name would be, says a quotation; nothing where it does not, or where the
-/// quotation is too short or too long to be looked for.
+/// Finds the byte range of `quote` in `text`, which is parsed as if it were a file called `name`. The value is `None`
+/// if there is no match, or if the quotation is too short or too long.
 pub fn locate(name: &str, text: &str, quote: &str) -> Counted<Option<(usize, usize)>> {
     let Some(wanted) = Quotation::new(quote) else {
         return Counted { value: None, work: 0 };

@@ -1,7 +1,7 @@
-//! Readable text that remembers where each of its characters stands.
+//! Rendered text with a map from each character back to its source.
 //!
-//! Markup is removed, entities are decoded and white space is collapsed, and yet every character keeps the range
-//! of the decoded text that it came from. So a quotation of what people read can be traced back to the bytes.
+//! Rendering removes markup, decodes entities and collapses whitespace. Each character retains its range in the decoded
+//! file, so a quotation of the rendered text can be traced back to bytes.
 
 use std::sync::Arc;
 
@@ -9,39 +9,37 @@ use anthill_contracts::job::document::Structure;
 use anthill_text::fold::Folded;
 use anthill_text::{script, sentence};
 
-/// Longest text of one passage, in bytes; longer paragraphs become several passages.
+/// Longer paragraphs are split into several passages.
 pub(super) const PASSAGE_BYTES_MAX: usize = 4 * 1024;
 
-/// The text between two cells of a row.
 pub(super) const CELL_SEPARATOR: &str = " | ";
 
-/// Each passage gets its own copy of the outline and the header, so the copies are limited: each heading to this many
-/// bytes, and a header to a multiple of the row's size that a row with all of its columns rarely reaches.
+/// Each passage has a copy of the outline and the table header, so both are truncated. A heading is limited to this
+/// many bytes, and a header to a multiple of the row's size that is rarely reached if the row has all its columns.
 const OUTER_HEADING_BYTES_MAX: usize = 150;
 const HEADER_BYTES_MIN: usize = 512;
 const HEADER_BYTES_PER_ROW_BYTE: usize = 32;
 
-/// A half-open range of bytes of the decoded text.
+/// A half-open byte range in the decoded text.
 pub(super) type Range = (usize, usize);
 
-/// One paragraph, list item or table row as people read it.
+/// One paragraph, list item or table row, rendered as plain text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rendering {
-    /// The readable text; never empty, no white space at its ends.
+    /// Never empty, and without leading or trailing whitespace.
     pub(super) text: String,
-    /// The nearest heading above.
+    /// The nearest preceding heading.
     pub(super) heading: Option<Arc<str>>,
-    /// Its role in the document.
     pub(super) role: Role,
-    /// Where each character of `text` came from, in order.
+    /// The source range of each character of `text`.
     places: Vec<Range>,
-    /// Ranges of inline markup, such as bold words and links, with their markers.
+    /// Source ranges of inline markup, such as bold text and links, including the markers.
     inline: Vec<Range>,
-    /// Numbers of the characters that stand for white space with a line end in it, in order.
+    /// Ascending indices of the characters that replace whitespace containing a line break.
     line_ends: Vec<u32>,
 }
 
-/// The role of a rendering, in a form that renderings can share.
+/// A block's position in the document structure, in a form that blocks can share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Role {
     /// The open headings, outermost first. The last one may be the nearest heading.
@@ -51,7 +49,7 @@ pub(super) struct Role {
 }
 
 impl Rendering {
-    /// Returns the structure of its passages.
+    /// Returns the structure for this block's passages.
     pub(super) fn structure(&self) -> Structure {
         let mut outline: Vec<&str> = self.role.headings.iter().map(|title| &**title).collect();
         // A document's title is often repeated as its first heading.
@@ -73,7 +71,7 @@ impl Rendering {
         }
     }
 
-    /// The text as it is compared; the places are numbers of characters.
+    /// Appends the text to `folded` for comparison, numbering its characters from `first`.
     pub(super) fn fold_into(&self, folded: &mut Folded, first: usize) {
         let mut line_ends = self.line_ends.iter().peekable();
         for (number, letter) in self.text.chars().enumerate() {
@@ -85,7 +83,7 @@ impl Rendering {
         }
     }
 
-    /// Moves it on in the text by this many bytes.
+    /// Adds `bytes` to all source ranges.
     pub(super) fn shift_by(&mut self, bytes: usize) {
         for (start, end) in self.places.iter_mut().chain(&mut self.inline) {
             *start += bytes;
@@ -93,29 +91,28 @@ impl Rendering {
         }
     }
 
-    /// Where its first character begins and its last one ends.
+    /// Returns the source range from the first character to the last.
     pub(super) fn range(&self) -> Range {
         let first = self.places.first().map_or(0, |place| place.0);
         (first, self.places.last().map_or(first, |place| place.1))
     }
 
-    /// Where the character of this number stands.
+    /// Returns the source range of the character at index `number`.
     pub(super) fn place(&self, number: usize) -> Range {
         self.places[number]
     }
 
-    /// How many of its characters begin before a place.
+    /// Returns the number of characters that start before source offset `at`.
     pub(super) fn chars_before(&self, at: usize) -> usize {
         self.places.partition_point(|place| place.0 < at)
     }
 
-    /// How many characters it has.
     pub(super) const fn chars(&self) -> usize {
         self.places.len()
     }
 
-    /// The range from one character to another, widened so that it does not cut the markers of inline markup
-    /// whose words it holds entirely: `**bold** word` and not `bold** word`.
+    /// Returns the source range of the characters `first..=last`, widened to include the markers of inline markup whose
+    /// text it fully contains: `**bold** word`, not `bold** word`.
     pub(super) fn range_of(&self, first: usize, last: usize) -> Range {
         let mut range = (self.places[first].0, self.places[last].1);
         for _ in 0..self.inline.len().min(8) {
@@ -149,7 +146,7 @@ impl Rendering {
         }
     }
 
-    /// Cuts the text into pieces that are no longer than a passage may be, at the ends of sentences where it can.
+    /// Splits the text into passages within the size limit, at sentence boundaries if possible.
     pub(super) fn pieces(&self) -> Vec<(&str, Range)> {
         let mut pieces = Vec::new();
         let mut rest = self.text.as_str();
@@ -164,13 +161,13 @@ impl Rendering {
             first += piece.chars().count() + after[..gap].chars().count();
             rest = &after[gap..];
         }
-        // A long run of empty cells has no place in the file.
+        // A long run of empty cells has no source range.
         pieces.retain(|(_, (start, end))| start < end);
         pieces
     }
 }
 
-/// Where a piece that begins `text` ends: after at least one character that is no space.
+/// Returns the length of the first passage of `text`, which includes at least one non-space character.
 fn piece_end(text: &str) -> usize {
     if text.len() <= PASSAGE_BYTES_MAX {
         return text.len();
@@ -187,18 +184,17 @@ fn piece_end(text: &str) -> usize {
         .unwrap_or(window.len())
 }
 
-/// What stands between two words.
+/// The kind of whitespace between two words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum White {
-    /// Shown as a space.
     Space,
-    /// Shown as a space, and a line ends there.
+    /// A line break that is rendered as a space.
     LineEnd,
-    /// Shown as a line end.
+    /// A line break that is preserved.
     Break,
 }
 
-/// Builds a rendering from characters in reading order.
+/// Builds a rendered block from characters in reading order.
 #[derive(Debug, Default)]
 pub(super) struct Builder {
     text: String,
@@ -206,12 +202,12 @@ pub(super) struct Builder {
     inline: Vec<Range>,
     line_ends: Vec<u32>,
     white: Option<(Range, White)>,
-    /// Where the text begins to which the places belong, in the whole.
+    /// The offset that is added to each source range, for parsers that work on a substring.
     shift: usize,
 }
 
 impl Builder {
-    /// Adds one character that stands at `place`. White space is collapsed, control characters are dropped.
+    /// Adds a character with the source range `place`. Collapses whitespace and drops control characters.
     pub(super) fn push(&mut self, letter: char, place: Range) {
         let place = self.shifted(place);
         if letter.is_whitespace() {
@@ -233,12 +229,12 @@ impl Builder {
         self.places.push(place);
     }
 
-    /// Adds white space in which a line ends.
+    /// Adds a line break that is rendered as a space.
     pub(super) fn push_line_end(&mut self, place: Range) {
         self.add_white(self.shifted(place), White::LineEnd);
     }
 
-    /// Adds a line end that is shown.
+    /// Adds a line break that is preserved.
     pub(super) fn push_break(&mut self, place: Range) {
         self.add_white(self.shifted(place), White::Break);
     }
@@ -255,21 +251,22 @@ impl Builder {
         (place.0 + self.shift, place.1 + self.shift)
     }
 
-    /// Adds text that stands as it is at `start`.
+    /// Adds text that appears verbatim in the source at `start`.
     pub(super) fn push_str(&mut self, text: &str, start: usize) {
         for (at, letter) in text.char_indices() {
             self.push(letter, (start + at, start + at + letter.len_utf8()));
         }
     }
 
-    /// Adds text that differs from what stands at `place`; each of its characters gets the whole place.
+    /// Adds text that was decoded from the source range `place`. Each character maps to the whole range.
     pub(super) fn push_decoded(&mut self, text: &str, place: Range) {
         for letter in text.chars() {
             self.push(letter, place);
         }
     }
 
-    /// Adds text that the file does not have here. Its place is the end of the text so far, or `start` if there is none.
+    /// Adds text that is not in the source. It maps to an empty range at the end of the current text, or at `start` if
+    /// there is none.
     pub(super) fn push_unplaced(&mut self, text: &str, start: usize) {
         let (text, at) = match self.places.last() {
             Some((_, end)) => (text, *end),
@@ -279,7 +276,7 @@ impl Builder {
         self.places.extend(text.chars().map(|_| (at, at)));
     }
 
-    /// Takes the text so far as a table cell. A `|` that would look like a separator becomes a broken bar.
+    /// Takes the current text as a table cell. A `|` that would look like a separator is replaced with a broken bar.
     pub(super) fn take_cell(&mut self) -> Self {
         let mut cell = std::mem::take(self);
         self.shift = cell.shift;
@@ -293,7 +290,7 @@ impl Builder {
         cell
     }
 
-    /// Adds a cell.
+    /// Appends a table cell.
     pub(super) fn append(&mut self, mut cell: Self) {
         let before = u32::try_from(self.places.len()).unwrap_or(u32::MAX);
         let line_ends = cell.line_ends.iter().map(|at| at.saturating_add(before));
@@ -303,38 +300,36 @@ impl Builder {
         self.inline.append(&mut cell.inline);
     }
 
-    /// Returns the place of the first character.
+    /// Returns the source offset of the first character.
     pub(super) fn start(&self) -> Option<usize> {
         self.places.first().map(|(start, _)| *start)
     }
 
-    /// Remembers a range of inline markup.
+    /// Records a range of inline markup.
     pub(super) fn mark_inline(&mut self, range: Range) {
         self.inline.push(self.shifted(range));
     }
 
-    /// Moves the text to which places belong on by this many bytes.
+    /// Increases the offset that is added to subsequent source ranges.
     pub(super) const fn shift_by(&mut self, bytes: usize) {
         self.shift += bytes;
     }
 
-    /// Moves it back.
+    /// Undoes `shift_by`.
     pub(super) const fn shift_back(&mut self, bytes: usize) {
         self.shift -= bytes;
     }
 
-    /// The text so far.
     pub(super) fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether there is any.
     pub(super) const fn has_text(&self) -> bool {
         !self.text.is_empty()
     }
 
-    /// Ends the rendering and starts the next one. Nothing comes of text without a letter or digit: rules,
-    /// bullets and table borders are no passages.
+    /// Finishes the current block and resets the builder. Returns `None` if the text has no letter or digit, because
+    /// horizontal rules, bullets and table borders are not passages.
     pub(super) fn take(&mut self, heading: Option<&Arc<str>>) -> Option<Rendering> {
         let shift = self.shift;
         let built = std::mem::take(self);

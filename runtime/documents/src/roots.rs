@@ -1,11 +1,13 @@
-//! Where the inputs lie, which files belong to them, and the only way to open one.
+//! Input roots: listing their files, and the only way to open one.
 //!
-//! A path that comes from a model or a journal is checked in three ways: its words (no `..`, no absolute path, no
-//! hidden name, inside the globs), the disk (no part of it is a symbolic link), and that what is opened is what was
-//! checked. Linux does the last two in the call that opens the file; where that call is missing, the disk is looked at
-//! before and after. Without a workspace, `.gitignore` files are not obeyed: what a job reads is what its spec says. Hidden
-//! files and folders are no part of any input, because that is where keys and repositories lie. The only links that count
-//! are those of a [mounted volume](volume).
+//! A path from a model or a journal must pass three checks. Lexically, it must be relative, have no `..` or hidden
+//! name, and match the globs. On disk, none of its components may be a symbolic link. Finally, the opened file must be
+//! the one that was checked. Linux performs the last two checks in `openat2`; without that call, the path is checked
+//! before and after opening.
+//!
+//! Without a workspace, `.gitignore` files have no effect, so the spec alone determines what a job reads. Hidden files
+//! and folders are excluded, because they hold keys and repositories. The only links that are followed belong to a
+//! [mounted volume](volume).
 
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -28,34 +30,34 @@ use crate::workspace::tree::{Kind, Tree};
 
 mod volume;
 
-/// Most files that the inputs of one job may hold.
+/// Maximum number of files in one job's inputs.
 pub(super) const FILES_MAX: usize = 100_000;
 
-/// Longest path that is looked at, in bytes.
+/// Longer paths are rejected.
 const PATH_BYTES_MAX: usize = 4096;
 
 /// The inputs of a job on disk.
 pub(super) struct Roots {
     all: Vec<Root>,
     own: Arc<OwnOutput>,
-    /// Whether the listing leaves out what a workspace does.
+    /// Whether the listing excludes the same ignored files as a workspace.
     pub(super) obeys_ignore_files: bool,
 }
 
-/// One input.
+/// One input folder or file.
 struct Root {
-    /// Its name on disk.
+    /// The name on disk.
     name: String,
-    /// First part of the paths below it, where the job has several inputs.
+    /// The prefix of this input's paths, if the job has several inputs.
     label: Option<String>,
-    /// Its folder, free of symbolic links.
+    /// The canonical path of the folder, or of the file's parent.
     base: PathBuf,
-    /// The file, where the input is one.
+    /// The file name, if the input is a single file.
     file: Option<String>,
     filter: Filter,
 }
 
-/// What was found on a walk.
+/// The result of walking the inputs.
 #[derive(Default)]
 pub(super) struct Walked {
     pub(super) files: Vec<String>,
@@ -63,7 +65,7 @@ pub(super) struct Walked {
 }
 
 impl Roots {
-    /// Finds the inputs and compiles their globs.
+    /// Resolves the input paths and compiles their globs.
     pub(super) fn open(inputs: &[InputSpec]) -> Result<Self, SourceError> {
         let mut roots = Self {
             all: inputs.iter().map(Root::open).collect::<Result<_, _>>()?,
@@ -74,7 +76,7 @@ impl Roots {
         Ok(roots)
     }
 
-    /// Gives each of several inputs a unique label: the given one, or else its name on disk.
+    /// Gives each input a unique label if there are several: the given one, or else its name on disk.
     pub(super) fn label(&mut self, labels: &[Option<&str>]) {
         if self.all.len() < 2 {
             return;
@@ -89,7 +91,7 @@ impl Roots {
         }
     }
 
-    /// Leaves out what this program has written itself.
+    /// Excludes the files that anthill itself generated.
     pub(super) fn leave_out(&mut self, own: OwnOutput) {
         self.own = Arc::new(own);
     }
@@ -132,7 +134,7 @@ impl Roots {
         })
     }
 
-    /// Reads the files of the only input for a workspace.
+    /// Reads the files for a workspace. Fails unless the only input is a directory.
     pub(super) fn copy(&self, workspace: &WorkspaceSpec) -> Result<Tree, SourceError> {
         let [root @ Root { file: None, .. }] = self.all.as_slice() else {
             let name = self.all.first().map_or("", |root| &root.name);
@@ -155,7 +157,7 @@ impl Roots {
         Ok(seen.tree)
     }
 
-    /// Opens the one file that the inputs have. A file that is named itself may be the output of a job.
+    /// Opens the only file in the inputs. A file that is named directly is allowed even if it is a job's output.
     pub(super) fn only_file(&self) -> Result<(String, (File, Metadata)), SourceError> {
         if let [root @ Root { file: Some(name), .. }] = self.all.as_slice() {
             return Ok((name.clone(), root.open_plain(name, name)?));
@@ -172,11 +174,12 @@ impl Roots {
         }
     }
 
-    /// Opens a file of the inputs, and nothing else.
+    /// Opens a file, rejecting any path outside the inputs.
     pub(super) fn open_file(&self, path: &str) -> Result<(File, Metadata), SourceError> {
         let (root, below) = self.resolve(path)?;
         let mut opened = root.open_plain(below, path);
-        // Kubernetes may replace the volume's directory between the two steps. The second try finds the new one.
+        // Kubernetes may replace the volume's directory between resolving and opening. The second attempt finds the new
+        // one.
         for _ in 0..2 {
             let is_linked = matches!(
                 opened,
@@ -238,7 +241,7 @@ impl Root {
         })
     }
 
-    /// Opens a regular file on whose path there is no link. `path` is its name in errors.
+    /// Opens a regular file whose path has no symbolic links. `path` is the name used in errors.
     fn open_plain(&self, below: &str, path: &str) -> Result<(File, Metadata), SourceError> {
         let full = self.base.join(below);
         #[cfg(target_os = "linux")]
@@ -255,7 +258,7 @@ impl Root {
         Ok((file, metadata))
     }
 
-    /// The part of `path` below this input's folder, if it leads into this input.
+    /// Returns `path` relative to this input's folder, if it belongs to this input.
     fn below<'a>(&'a self, path: &'a str) -> Option<&'a str> {
         match (&self.label, &self.file) {
             (None, None) => Some(path),
@@ -297,7 +300,7 @@ impl Root {
         Ok(())
     }
 
-    /// Lists the files below a directory of this input, and returns the links to directories of volumes among them.
+    /// Lists the files below a directory of this input. Returns the links to volume directories that it found.
     fn walk_from(
         &self,
         start: &Path,
@@ -343,7 +346,7 @@ impl Root {
         Ok(linked)
     }
 
-    /// Records a file. Returns the entry's path instead if it is the link to a directory of a volume.
+    /// Records a file. If the entry is a link to a volume directory, returns its path instead.
     fn found(&self, entry: &ignore::DirEntry, walked: &mut Walked) -> Option<PathBuf> {
         let below = entry.path().strip_prefix(&self.base).ok()?;
         let name = slashed(below);
@@ -394,7 +397,7 @@ impl Walked {
     }
 }
 
-/// The name of an input, with a number where an earlier one has the same.
+/// Returns `name`, with a numeric suffix if one of `roots` already uses it as its label.
 fn free_label(roots: &[Root], name: &str) -> String {
     let taken = |label: &str| roots.iter().any(|other| other.label.as_deref() == Some(label));
     let mut label = name.to_owned();
@@ -406,8 +409,8 @@ fn free_label(roots: &[Root], name: &str) -> String {
     label
 }
 
-/// Include and exclude globs, in the manner of `.gitignore`: a pattern without a slash fits at any depth, and a
-/// pattern that fits a folder fits all that it holds.
+/// Include and exclude globs with `.gitignore` semantics: a pattern without a slash matches at any depth, and a pattern
+/// that matches a folder matches all of its contents.
 #[derive(Clone)]
 struct Filter {
     include: Option<Gitignore>,
@@ -425,13 +428,13 @@ impl Filter {
         })
     }
 
-    /// Whether a file at this path below the input belongs to it.
+    /// Whether the globs select the file at this relative path.
     fn takes(&self, below: impl AsRef<Path>) -> bool {
         let fits = |globs: &Gitignore| globs.matched_path_or_any_parents(&below, false).is_ignore();
         !fits(&self.exclude) && self.include.as_ref().is_none_or(fits)
     }
 
-    /// Whether a walk goes on to this entry.
+    /// Whether a walk visits this entry.
     fn enters(&self, base: &Path, entry: &ignore::DirEntry) -> bool {
         if entry.file_name().as_encoded_bytes().starts_with(b".") {
             return false;
@@ -465,7 +468,7 @@ fn globs(patterns: &[String]) -> Result<Gitignore, SourceError> {
         .map_err(|error| wrong(&patterns.join(" "), &error.to_string()))
 }
 
-/// Whether a path consists of plain names alone.
+/// Whether every component of a relative path is non-empty and not hidden, which also rules out `..`.
 fn is_plain(below: &str) -> bool {
     let foreign = cfg!(windows) && below.contains(['\\', ':']);
     !foreign
@@ -474,8 +477,8 @@ fn is_plain(below: &str) -> bool {
             .all(|name| !name.is_empty() && !name.starts_with('.'))
 }
 
-/// Opens a regular file on whose whole path no part is a link, which the kernel sees to in one step. Nothing where the
-/// kernel does not know the call, or a sandbox forbids it.
+/// Opens a regular file while the kernel atomically rejects symbolic links in any path component. Returns `None` if the
+/// kernel lacks `openat2` or a sandbox forbids it.
 #[cfg(target_os = "linux")]
 fn open_without_links(full: &Path, path: &str) -> Result<Option<(File, Metadata)>, SourceError> {
     use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
@@ -497,14 +500,15 @@ fn open_without_links(full: &Path, path: &str) -> Result<Option<(File, Metadata)
             Err(unreadable(path, "it is not a regular file"))
         }
     };
-    // Looked at first: a device may do something when it is opened.
+    // Check the file type with `O_PATH` first, because opening a device can have side effects.
     match open(OFlags::PATH)? {
         Some(_) => open(OFlags::RDONLY | OFlags::NONBLOCK),
         None => Ok(None),
     }
 }
 
-/// Checks on disk that every part of `below` is what it seems, and returns what the last one is.
+/// Checks that no component of `below` is a symbolic link and that it names a regular file. Returns the file's
+/// metadata.
 fn check_on_disk(base: &Path, below: &str, path: &str) -> Result<Metadata, SourceError> {
     let mut full = base.to_path_buf();
     let mut last = None;
@@ -516,7 +520,7 @@ fn check_on_disk(base: &Path, below: &str, path: &str) -> Result<Metadata, Sourc
         }
         last = Some(metadata);
     }
-    // This also refuses a base that has become a link since the inputs were opened.
+    // This also rejects a base that has become a link since the inputs were opened.
     if fs::canonicalize(&full).map_err(|error| refusal(path, &error))? != full {
         return Err(outside(path));
     }
@@ -524,8 +528,8 @@ fn check_on_disk(base: &Path, below: &str, path: &str) -> Result<Metadata, Sourc
         .ok_or_else(|| unreadable(path, "it is not a regular file"))
 }
 
-/// Opens a file without waiting for anybody: a pipe that has taken the file's place since it was checked would wait for
-/// its writer.
+/// Opens a file without blocking. If the file was replaced with a pipe after the check, a normal open would wait for a
+/// writer.
 fn open_now(full: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.read(true);
@@ -576,7 +580,7 @@ pub(super) fn unreadable(path: &str, detail: &str) -> SourceError {
     }
 }
 
-/// What an error of the operating system means for a path of the inputs.
+/// Converts an I/O error on an input path to a `SourceError`.
 pub(super) fn refusal(path: &str, error: &io::Error) -> SourceError {
     if is_out_of_descriptors(error) {
         return SourceError::DescriptorsExhausted {

@@ -1,7 +1,7 @@
-//! One look at a whole file: is it a document, what does it hold, and where is it cut.
+//! Scans a whole file once to determine whether it is a document, its format, and its segments.
 //!
-//! A scan keeps the hash of every segment. A later read of one segment checks that hash, so it can neither show
-//! other text than was listed nor does it need to hash the rest of a long file again.
+//! A scan stores the hash of every segment. Reading a segment later verifies that hash, which guarantees that the text
+//! is the one that was listed without hashing the rest of the file.
 
 use std::borrow::Cow;
 use std::fs::Metadata;
@@ -20,16 +20,14 @@ use super::parse::{self, Context};
 use super::spread::Text;
 use super::{cut, sniff};
 
-/// What was found out about one file.
+/// The result of scanning one file.
 #[derive(Debug, Clone)]
 pub(super) enum Verdict {
-    /// It is a document.
     Document(Arc<Scan>),
-    /// It is none.
     Skipped(SkipReason),
 }
 
-/// A document as it was when it was scanned.
+/// The metadata and segments of a document at the time of its scan.
 #[derive(Debug)]
 pub(super) struct Scan {
     pub(super) digest: Digest,
@@ -37,12 +35,12 @@ pub(super) struct Scan {
     pub(super) encoding: Encoding,
     pub(super) format: Format,
     pub(super) segments: Vec<Segment>,
-    /// The extracted text, which `bytes` and the segments then refer to.
+    /// The extracted text. If set, `bytes` and the segments refer to it instead of the file.
     pub(super) spooled: Option<Spooled>,
     pub(super) gaps: Gaps,
 }
 
-/// A stretch of a document that is parsed by itself.
+/// A byte range of a document that can be parsed independently.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) start: u64,
@@ -53,7 +51,7 @@ pub(super) struct Segment {
 }
 
 impl Scan {
-    /// Whether the text of this segment goes on in the one behind it, with nothing left out between them.
+    /// Returns whether the next segment directly continues segment `number`, with nothing omitted in between.
     pub(super) fn text_behind(&self, number: usize) -> Text {
         let end = self.segments.get(number).map(|segment| segment.end);
         match self.segments.get(number + 1) {
@@ -62,13 +60,13 @@ impl Scan {
         }
     }
 
-    /// The number of the segment that holds this byte, or of the last one before it.
+    /// Returns the index of the last segment that starts at or before `offset`.
     pub(super) fn segment_at(&self, offset: u64) -> usize {
         let behind = self.segments.partition_point(|segment| segment.start <= offset);
         behind.saturating_sub(1)
     }
 
-    /// The document as others know it.
+    /// Builds the document's entry for a listing.
     pub(super) fn document(&self, path: String) -> Document {
         Document {
             path,
@@ -76,7 +74,7 @@ impl Scan {
             bytes: self.bytes,
             encoding: self.encoding,
             kind: self.format.kind(),
-            // No reader is given a part in which there is nothing to read.
+            // Do not create chunks without text, so that no reader receives one.
             cuts: self
                 .segments
                 .iter()
@@ -89,7 +87,6 @@ impl Scan {
     }
 }
 
-/// Judges a whole file.
 pub(super) fn scan(path: &str, bytes: &[u8], chunk: usize) -> Verdict {
     let sniffed = match Format::of(path, b"") {
         Format::Table => sniff::sniff_padded(bytes),
@@ -105,7 +102,8 @@ pub(super) fn scan(path: &str, bytes: &[u8], chunk: usize) -> Verdict {
     }
 }
 
-/// Extracts the text of a recognized file, scans it and stores it. An error is the fault of the machine, not of the file.
+/// Extracts, scans and stores the text of a recognized file. An error indicates a problem with the host, not with the
+/// file.
 pub(super) fn scan_extracted(
     path: &str,
     file: Vec<u8>,
@@ -135,7 +133,7 @@ pub(super) fn scan_extracted(
     Ok(Verdict::Document(Arc::new(scan)))
 }
 
-/// Cuts a text into segments, in the format that `format_of` chooses for it.
+/// Splits a text into segments, using the format that `format_of` chooses for it.
 fn cut_up(
     bytes: &[u8],
     encoding: Encoding,
@@ -174,7 +172,7 @@ struct Whole<'a> {
     chunk: usize,
 }
 
-/// Whether there is anything to read.
+/// Whether a segment or file has any readable text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Found {
     Nothing,
@@ -190,7 +188,8 @@ impl Whole<'_> {
             if piece.inside.is_some() || !format.hands_on() {
                 context.inside = piece.inside;
             }
-            // A line end of several bytes is as many letters here, and no segment may begin within it.
+            // Normalization turned a multi-byte line ending into several characters, and no segment may start within
+            // it.
             let [from, until] =
                 [piece.range.0, piece.range.1].map(|at| self.decoded.text().ceil_char_boundary(at));
             if from == until {
@@ -223,7 +222,7 @@ impl Whole<'_> {
     }
 }
 
-/// What tells one state of a file from another without reading it.
+/// File metadata that detects a change without reading the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     length: u64,
@@ -233,7 +232,6 @@ pub(super) struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// The fingerprint of an open file.
     pub(super) fn of(metadata: &Metadata) -> Self {
         #[cfg(unix)]
         use std::os::unix::fs::MetadataExt as _;

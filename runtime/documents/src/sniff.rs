@@ -1,10 +1,9 @@
-//! Whether a file is text, and how its bytes become text.
+//! Detects whether a file is text, and its encoding.
 //!
-//! What a file says of itself is asked first: a byte order mark, the declaration of a page, the mark that editors leave
-//! in a source file. Then UTF-8, which hardly any other text happens to be. The rest is for a detector, which is
-//! believed where it has seen enough of the text and the text that comes out holds no control character; what it
-//! cannot tell is named and not read, because a wrong guess would put wrong quotations into a brief that claims to be
-//! checked.
+//! UTF-16 is recognized first, then valid UTF-8, which other encodings rarely produce by chance, then a declaration in
+//! markup or in an editor's mode line. Other files go to a statistical detector, which is trusted only if it saw enough
+//! text and the result has no control characters. A file whose encoding remains unknown is reported and not read,
+//! because a wrong guess would put wrong quotations into a brief that claims to be checked.
 
 use anthill_contracts::job::document::{Encoding, SkipReason};
 use anthill_text::encoding::{self, by_label, by_library};
@@ -12,25 +11,25 @@ use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 
 use super::decode::mark;
 
-/// How much of a file is looked at for the signature of a binary format.
+/// Number of leading bytes that are checked for the signature of a binary format.
 pub(super) const HEAD_BYTES: usize = 8 * 1024;
 
-/// This many signs inside of words are no accident.
+/// Minimum number of symbols inside words that rules out coincidence.
 const SIGNS_IN_WORDS: usize = 2;
 
-/// How much of a file is looked at for what it says of its encoding.
+/// Number of leading bytes that are searched for an encoding declaration.
 const DECLARATION_BYTES: usize = 2 * 1024;
 
-/// One stray control byte in this many is forgiven: old logs and manual pages have some.
+/// One stray control byte per this many bytes is tolerated, because old logs and manual pages contain some.
 const CONTROL_ONE_IN: usize = 512;
 
-/// Letters beyond ASCII that the detector must have seen to be believed.
+/// Minimum number of non-ASCII bytes for the detector's guess to be trusted, unless it is Windows-1252.
 const LETTERS_MIN: usize = 8;
 
-/// How much of a file the detector is shown.
+/// Number of leading bytes that are passed to the detector.
 const DETECTED_BYTES: usize = 1024 * 1024;
 
-/// Decides how these bytes, a whole file, become text.
+/// Detects the encoding of a whole file, or returns the reason to skip it.
 pub(crate) fn sniff(bytes: &[u8]) -> Result<Encoding, SkipReason> {
     let text = bytes.strip_prefix(mark(Encoding::Utf8)).unwrap_or(bytes);
     if text.iter().all(u8::is_ascii_whitespace) {
@@ -58,7 +57,7 @@ pub(crate) fn sniff(bytes: &[u8]) -> Result<Encoding, SkipReason> {
     encoding.ok_or(SkipReason::UnknownEncoding)
 }
 
-/// The same for separated values, whose cells some programs pad with zero bytes.
+/// Like `sniff`, but for delimiter-separated values, whose cells some programs pad with zero bytes.
 pub(super) fn sniff_padded(bytes: &[u8]) -> Result<Encoding, SkipReason> {
     sniff(bytes).or_else(|reason| {
         let unpadded: Vec<u8> = bytes.iter().copied().filter(|byte| *byte != 0).collect();
@@ -67,7 +66,7 @@ pub(super) fn sniff_padded(bytes: &[u8]) -> Result<Encoding, SkipReason> {
     })
 }
 
-/// UTF-16, by its mark or by the zeros that every other byte of plain letters is.
+/// Detects UTF-16 by its byte order mark, or by the zero in every other byte of Latin text.
 fn wide(bytes: &[u8]) -> Option<Encoding> {
     let by_mark = [Encoding::Utf16Le, Encoding::Utf16Be]
         .into_iter()
@@ -116,9 +115,9 @@ fn of_wide(bytes: &[u8], wide: Encoding) -> Result<Encoding, SkipReason> {
 
 enum Signature {
     None,
-    /// A binary format. Some signatures are two letters (`BM`, `MZ`), so it takes a second sign to believe it.
+    /// A binary format. Some signatures are just two letters (`BM`, `MZ`), so further evidence is required.
     Binary,
-    /// A format for machines that consists of letters: PDF, RTF, PostScript, PEM.
+    /// A machine format that is encoded as text: PDF, RTF, PostScript or PEM.
     WrittenAsText,
 }
 
@@ -132,12 +131,12 @@ fn signature(bytes: &[u8]) -> Signature {
     }
 }
 
-/// Tab, line feed, vertical tab, form feed, carriage return, backspace and escape occur in text files.
+/// Excludes tab, line feed, vertical tab, form feed, carriage return, backspace and escape, which occur in text files.
 fn is_control(byte: u8) -> bool {
     matches!(byte, 0x01..=0x07 | 0x0e..=0x1a | 0x1c..=0x1f | 0x7f)
 }
 
-/// The encoding of text without zeros.
+/// Detects the encoding of text without zero bytes.
 fn of_narrow(bytes: &[u8]) -> Option<Encoding> {
     if is_japanese_mail(bytes) {
         return None;
@@ -166,7 +165,7 @@ fn of_narrow(bytes: &[u8]) -> Option<Encoding> {
     (plainest(bytes, Encoding::Windows1252) == Encoding::Latin1).then_some(Encoding::Latin1)
 }
 
-/// Latin-1 where a text in the Western encoding of Windows uses none of what Windows has put between the letters.
+/// Narrows Windows-1252 to Latin-1 if the text has no bytes in `0x80..=0x9f`, the only range in which the two differ.
 fn plainest(bytes: &[u8], encoding: Encoding) -> Encoding {
     let has_c1 = bytes.iter().any(|byte| (0x80..=0x9f).contains(byte));
     if encoding == Encoding::Windows1252 && !has_c1 {
@@ -176,8 +175,8 @@ fn plainest(bytes: &[u8], encoding: Encoding) -> Encoding {
     }
 }
 
-/// Whether signs that are no letters, or capitals, stand inside of small words where the Western encoding of Windows is
-/// taken for granted: on old computers of Apple and under DOS, those bytes are letters with accents.
+/// Whether decoding as Windows-1252 would put symbols or capitals inside lowercase words. In old Macintosh and DOS
+/// encodings, those bytes are accented letters.
 fn has_signs_in_words(bytes: &[u8]) -> bool {
     let is_odd = |byte: u8| matches!(byte, 0x80 | 0x82..=0x84 | 0x87..=0x8c | 0x8e | 0x91 | 0x93..=0x95 | 0x98 | 0x99 | 0x9b | 0x9f);
     let is_in_word = |around: &&[u8]| {
@@ -186,13 +185,14 @@ fn has_signs_in_words(bytes: &[u8]) -> bool {
     bytes.windows(3).filter(is_in_word).take(SIGNS_IN_WORDS).count() == SIGNS_IN_WORDS
 }
 
-/// Whether the text that comes out is whole and holds no control character of the upper half.
+/// Whether the bytes decode without errors or C1 control characters.
 fn reads_well(bytes: &[u8], encoding: Encoding) -> bool {
     encoding::decode(bytes, encoding)
         .is_some_and(|text| !text.contains(|letter: char| matches!(letter, '\u{80}'..='\u{9f}' | '\u{fffd}')))
 }
 
-/// Whether it is rather UTF-8 that was damaged: letters of several bytes stand in it, and hardly less than what is none.
+/// Whether the bytes are probably damaged UTF-8: they contain multi-byte characters, and at least as many as invalid
+/// sequences.
 fn is_damaged_utf8(bytes: &[u8]) -> bool {
     let mut letters = 0_usize;
     let mut strays = 0_usize;
@@ -203,14 +203,14 @@ fn is_damaged_utf8(bytes: &[u8]) -> bool {
     letters > 0 && letters >= strays
 }
 
-/// Japanese mail switches its alphabet by escapes, and looks like ASCII.
+/// Detects ISO-2022-JP, which switches character sets with escape sequences and otherwise looks like ASCII.
 fn is_japanese_mail(bytes: &[u8]) -> bool {
     [b"\x1b$B", b"\x1b$@", b"\x1b(J"]
         .iter()
         .any(|escape| memchr::memmem::find(bytes, *escape).is_some())
 }
 
-/// The encoding that a page, a document of XML or a source file names near its start.
+/// Returns the encoding that an HTML, XML or source file declares near its start.
 fn declared(bytes: &[u8]) -> Option<Encoding> {
     let head = &bytes[..bytes.len().min(DECLARATION_BYTES)];
     let head: String = head

@@ -1,7 +1,7 @@
-//! Segments of a document in a row, searched as one text: a quotation may go on over a cut.
+//! A sliding window over consecutive segments, searched as one text so that a quotation can cross a segment boundary.
 //!
-//! Joining whole documents was rejected, because they may be of any length: what is kept of the segments before is as
-//! long as the quotation may be, and little more.
+//! Whole documents are not joined, because they can be of any length. The window retains little more of the earlier
+//! segments than the longest possible match.
 
 use anthill_contracts::job::document::Place;
 use anthill_contracts::ports::sources::PLACE_BYTES_MAX;
@@ -11,28 +11,26 @@ use super::decode::Decoded;
 use super::quote::{Searched, bytes_max};
 use super::render::{Range, Rendering};
 
-/// What is seen around a quotation to tell whether it takes whole words, in bytes.
+/// Bytes of context that are needed on each side of a match to check its word boundaries.
 pub(super) const AROUND_BYTES: usize = 256;
 
-/// A segment with its passages.
+/// A decoded segment with its rendered blocks.
 pub(super) struct Page {
     pub(super) decoded: Decoded,
     pub(super) renderings: Vec<Rendering>,
-    /// Where it begins and ends in the file.
     pub(super) place: Place,
 }
 
-/// The segments that were read last.
+/// The most recently read segments.
 pub(super) struct Spread {
     searched: Searched,
-    /// Each segment with its place in the whole.
+    /// Each segment with its start offset in the joined text.
     segments: Vec<(usize, Decoded)>,
-    /// Where the last one ends in the file.
+    /// The file offset at which the last segment ends.
     end: u64,
 }
 
 impl Spread {
-    /// Begins with a segment.
     pub(super) fn new(page: Page) -> Self {
         Self {
             searched: Searched::new(page.decoded.text(), page.renderings),
@@ -41,7 +39,8 @@ impl Spread {
         }
     }
 
-    /// Goes on to the next segment, and keeps so much of those before. What was left out between two segments parts them.
+    /// Appends the next segment, retaining at least `kept` bytes of the earlier ones. Starts a new window if content
+    /// was omitted between the segments.
     pub(super) fn followed_by(mut self, page: Page, kept: usize) -> Self {
         if page.place.start != self.end {
             return Self::new(page);
@@ -60,13 +59,13 @@ impl Spread {
         }
     }
 
-    /// Where the file says a quotation, and the words that stand there. What stands too close to text that is not seen is
-    /// left to the spread that sees it.
+    /// Searches for a quotation, and returns its file range and source text. A match too close to text outside the
+    /// window is left to the window that includes that text.
     pub(super) fn find(&self, wanted: &Quotation<'_>, (before, behind): Beside) -> Option<(Place, String)> {
         self.words(self.searched.find(wanted, self.bounds(before, behind)).0?)
     }
 
-    /// The same for its very letters.
+    /// Like `find`, but accepts only exact matches.
     pub(super) fn find_exactly(
         &self,
         wanted: &Quotation<'_>,
@@ -75,7 +74,8 @@ impl Spread {
         self.words(self.searched.find_exactly(wanted, self.bounds(before, behind))?)
     }
 
-    /// What stands before it, as far as it was read from the start or from where the text was parted.
+    /// Returns whether preceding text was dropped. Assumes that the window started at the start of the document or
+    /// after omitted content.
     pub(super) const fn before(&self) -> Text {
         if self.searched.begin() == 0 {
             Text::Nothing
@@ -95,7 +95,7 @@ impl Spread {
 
     fn words(&self, range: Range) -> Option<(Place, String)> {
         let place = (range.0 < range.1).then(|| self.place(range))?;
-        // Some letters take more room in the file than here.
+        // Some characters take more bytes in the file's encoding than in UTF-8.
         let is_short = place.end.saturating_sub(place.start) <= PLACE_BYTES_MAX;
         is_short.then(|| (place, self.searched.words(range).to_owned()))
     }
@@ -114,19 +114,19 @@ impl Spread {
     }
 }
 
-/// What stands before a spread and behind it.
+/// The text before and after a window.
 pub(super) type Beside = (Text, Text);
 
-/// Text beside a spread.
+/// Whether text adjoins a window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Text {
-    /// There is none.
     Nothing,
-    /// It is not seen.
+    /// There is text outside the window.
     Unseen,
 }
 
-/// How much of the segments before is kept, so that each quotation is seen once with what stands around it.
+/// Returns the number of bytes to retain from earlier segments, so that some window contains each possible match with
+/// its context.
 pub(super) const fn kept(wanted: &Quotation<'_>) -> usize {
     bytes_max(wanted) + 2 * AROUND_BYTES
 }

@@ -1,4 +1,4 @@
-//! Reads a file as the rows of a job. No cell is changed, and a file that could be misread is rejected.
+//! Reads a file as the rows of a table job. Cells are never altered, and a file that could be misread is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
@@ -157,7 +157,7 @@ fn has_text(row: &Result<Vec<Cell>, UserError>) -> bool {
     })
 }
 
-/// Returns the table in rows that start with titles and a header.
+/// Builds a table from rows that start with optional titles and a header.
 fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request: &TableRequest) -> Table {
     let first: Vec<_> = rows.by_ref().take(SAMPLE_ROWS).collect::<Result<_, _>>()?;
     let (mut header, Range { end, .. }) = find_header(&first, request)?;
@@ -225,7 +225,8 @@ fn of_grid(mut rows: impl Iterator<Item = Result<Vec<Cell>, UserError>>, request
     Ok((header, batches))
 }
 
-/// Returns the header, and the positions of its rows. The wanted columns correct a wrong guess.
+/// Returns the header and the indices of its rows. If the guessed header lacks the requested columns, other rows are
+/// tried.
 fn find_header(
     first: &[Vec<Cell>],
     request: &TableRequest,
@@ -242,7 +243,7 @@ fn find_header(
             .get(range.start)
             .zip(rows.get(range.end - 1))
             .ok_or_else(|| invalid("it has no rows"))?;
-        // An upper cell is repeated in the heading of each column below it.
+        // An upper cell is repeated in the heading of each column below it, so limit its size.
         if range.len() > 1 && upper.iter().any(|cell| cell.len() > GROUP_BYTES_MAX) {
             return Err(invalid(format!(
                 "a cell of its header exceeds {GROUP_BYTES_MAX} bytes: shorten it, or set `--header N`"
@@ -269,7 +270,7 @@ fn find_header(
     let looks = |row: usize, like: fn(&[String], &[String]) -> bool| {
         rows.get(row + 1).is_none_or(|data| like(&rows[row], data))
     };
-    // Far below the guess, a cell of data might match by chance, and the rows above it would be lost.
+    // Far below the guess, a data cell could match by chance, and the rows above it would be lost.
     let others = (0..rows.len().saturating_sub(1))
         .filter(|row| *row <= guess.end || looks(*row, header::names_numbers));
     let (mut found, range) = at(guess.clone()).or_else(|error| {
@@ -311,7 +312,8 @@ fn has_columns(header: &TableHeader, request: &TableRequest) -> Result<(), UserE
         .try_for_each(|name| header.column(name).map(drop))
 }
 
-/// Returns the columns of two header rows, which are the same row if there is one. The upper one tells equal names apart.
+/// Builds the columns from two header rows, which are identical for a one-row header. The upper row disambiguates equal
+/// names.
 fn columns(upper: &[String], lower: &[String]) -> Vec<Column> {
     let mut taken = BTreeSet::new();
     let mut group = "";

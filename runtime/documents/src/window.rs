@@ -1,14 +1,14 @@
-//! Bytes in a file of any length, searched in windows that overlap.
+//! Byte search in a file of any length, using overlapping windows.
 
 use std::io::{self, Read};
 
-/// How much of a file is searched at once.
+/// Number of bytes that are read per window.
 pub(super) const WINDOW_BYTES: usize = 256 * 1024;
 
-/// Most matches that are looked at and refused.
+/// The search stops after this many rejected matches.
 const REFUSED_MAX: usize = 100_000;
 
-/// Calls `takes` with the offset of each occurrence of some bytes, until it has taken one.
+/// Calls `takes` with the offset of each occurrence of `needle`, until it returns `true`.
 pub(super) fn find(mut file: impl Read, needle: &[u8], takes: &mut dyn FnMut(u64) -> bool) -> io::Result<()> {
     let finder = memchr::memmem::Finder::new(needle);
     let mut window: Vec<u8> = Vec::with_capacity(WINDOW_BYTES + needle.len());
@@ -35,7 +35,7 @@ pub(super) fn find(mut file: impl Read, needle: &[u8], takes: &mut dyn FnMut(u64
         if is_last {
             return Ok(());
         }
-        // What may begin a match is seen again.
+        // Retain the tail, which may be the start of a match.
         let done = window.len().saturating_sub(needle.len());
         window.drain(..done);
         from = from.saturating_sub(done);

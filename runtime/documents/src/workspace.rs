@@ -1,6 +1,7 @@
-//! The files of a workspace: in memory, as stored changes, on disk, merged, and as a patch.
+//! Workspace files: the in-memory tree, stored changes, checkouts on disk, merges and patches.
 //!
-//! Edits never touch a disk, so no path, link or race can lead one elsewhere. Only a program gets the files as a directory.
+//! Edits never touch the disk, so no path, link or race can redirect them. The files are only written to a directory
+//! for programs.
 
 pub mod apply;
 pub mod checkout;

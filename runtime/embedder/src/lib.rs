@@ -1,7 +1,7 @@
-//! Static embedding models in the `Model2Vec` format, behind the [`Embedder`] port.
+//! An implementation of the [`Embedder`] port for static embedding models in the `Model2Vec` format.
 //!
-//! Such a model is a table with one vector per token, and a text's vector is the mean over its tokens. This crate uses neither
-//! the network nor the disk.
+//! Such a model is a table with one vector per token, and a text's vector is the mean over its tokens. This crate uses
+//! neither the network nor the disk.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
@@ -18,13 +18,13 @@ pub const FILE_NAMES: [&str; 3] = ["config.json", "tokenizer.json", "model.safet
 /// The contents of a model's files, in the order of [`FILE_NAMES`].
 pub type ModelFiles = [Vec<u8>; 3];
 
-/// The longest vector that the knowledge accepts.
+/// Maximum vector length that the knowledge base accepts.
 const DIMENSIONS_MAX: usize = 4096;
 
 /// The tensors that may have one entry per token. A model with `mapping` shares rows between tokens.
 const TOKEN_TENSORS: [&str; 4] = ["mapping", "embeddings", "0", "embedding.weight"];
 
-/// The reason why files are not a usable model.
+/// The error for files that are not a usable model.
 #[derive(Debug, thiserror::Error)]
 #[error("not a static model in the Model2Vec format: {0}")]
 pub struct InvalidModel(String);
@@ -37,7 +37,7 @@ pub struct StaticEmbedder {
 }
 
 impl StaticEmbedder {
-    /// Parses and validates a model. Blocks for up to seconds.
+    /// Parses and validates a model. This can block for seconds.
     pub fn new(files: &ModelFiles) -> Result<Self, InvalidModel> {
         let [config, tokenizer, tensors] = files;
         let model = StaticModel::from_bytes(tokenizer, tensors, config, None)

@@ -1,4 +1,4 @@
-//! Errors as the clients of each protocol read them. Each is also a problem document.
+//! Error responses in the format that each protocol's clients expect. Each is also a problem document.
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
@@ -8,11 +8,11 @@ use anthill_contracts::ports::program::EndpointResponse;
 use crate::json::{Object, object};
 use crate::output::event;
 
-/// A call that has failed.
+/// The error of a failed model call.
 pub struct CallError {
     error: UserError,
     status: u16,
-    /// The `error` object, if a provider or a refusal has supplied one.
+    /// The `error` object, if a provider or a recorded rejection supplied one.
     object: Object,
 }
 
@@ -39,7 +39,8 @@ impl From<UserError> for CallError {
     }
 }
 
-/// Returns the reply that tells a client of a refusal. `object` is its `error` object, or as much of it as is known.
+/// Returns the reply that reports a rejected request to the client. `object` holds the known fields of its `error`
+/// object.
 pub fn refused(error: &UserError, status: u16, object: &Object) -> ModelReply {
     let mut reply = ModelReply {
         text: error.message.clone(),
@@ -51,13 +52,13 @@ pub fn refused(error: &UserError, status: u16, object: &Object) -> ModelReply {
         })),
         ..ModelReply::default()
     };
-    // It counts as a step, so that a program that keeps repeating it runs into its limit.
+    // A rejection counts as a step, so that a program that keeps repeating the request reaches its limit.
     reply.cost.steps = 1;
     reply
 }
 
 impl CallError {
-    /// Returns the error that a recorded refusal stands for.
+    /// Returns the error of a recorded reply, if that reply is a rejection.
     pub(crate) fn of_refusal(raw: &RawReply, message: &str) -> Option<Self> {
         let (status, code) = raw.refusal.as_ref()?;
         Some(Self {
@@ -89,7 +90,8 @@ impl CallError {
         object! { "message" => message, "type" => kind, "code" => code, "param" => () }.overlaid(&self.object)
     }
 
-    /// Returns the remedy of its code. After a provider's error, a client has no job to resume.
+    /// Returns the remedy for the error code. Advice to resume a job after a provider error is replaced, because a
+    /// client has no job to resume.
     fn remedy(&self) -> &'static str {
         match self.error.code {
             code if code.exit == 5 && code.remedy.contains("job resume") => {
@@ -99,7 +101,7 @@ impl CallError {
         }
     }
 
-    /// Returns the response.
+    /// Returns the HTTP error response in the format of `api`.
     pub fn response(&self, api: ModelApi) -> EndpointResponse {
         let code = self.error.code;
         let body = object! {
@@ -119,7 +121,7 @@ impl CallError {
         EndpointResponse::Json(self.status, body.to_string())
     }
 
-    /// Returns the event that ends a stream after so many others.
+    /// Returns the error event that ends a stream after `sent` events.
     pub(crate) fn event(&self, api: ModelApi, sent: usize) -> String {
         let error = self.object(api);
         let (name, data) = match api {

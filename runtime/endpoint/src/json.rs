@@ -1,4 +1,5 @@
-//! JSON objects that keep the order of their fields and the text of their values, so that schemas and numbers stay as written.
+//! JSON objects that preserve the order of their fields and the text of their values, so that schemas and numbers stay
+//! as written.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,10 +11,10 @@ use serde_json::value::RawValue;
 /// The text of one JSON value.
 pub type Raw = Box<RawValue>;
 
-/// The result of reading a request. An error is a message that names the field.
+/// The result of parsing a request. An error is a message that names the field.
 pub type Read<T> = Result<T, String>;
 
-/// A JSON object. A field that is `null` counts as absent, except when the object is written.
+/// A JSON object. A `null` field counts as absent, except when the object is serialized.
 #[derive(Debug, Clone, Default)]
 pub struct Object(Vec<(String, Raw)>);
 
@@ -25,12 +26,12 @@ macro_rules! object {
 }
 pub(crate) use object;
 
-/// Returns a value as JSON.
+/// Serializes a value.
 pub fn raw(value: &(impl Serialize + ?Sized)) -> Raw {
     serde_json::value::to_raw_value(value).unwrap_or_default()
 }
 
-/// Reads a value that has to be of a type.
+/// Deserializes the value of the field `name` as `T`.
 pub(crate) fn typed<T: DeserializeOwned>(name: &str, json: &str) -> Read<T> {
     serde_json::from_str(json).map_err(|error| {
         let error = error.to_string();
@@ -39,25 +40,24 @@ pub(crate) fn typed<T: DeserializeOwned>(name: &str, json: &str) -> Read<T> {
     })
 }
 
-/// Whether a value holds nothing.
+/// Whether a value is `null` or an empty array, object or string.
 pub(crate) fn is_empty(value: &RawValue) -> bool {
     ["null", "[]", "{}", "\"\""].contains(&value.get())
 }
 
 impl Object {
-    /// Reads an object. Anything else counts as an empty one.
+    /// Parses an object. Any other input yields an empty one.
     pub fn of(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
     }
 
-    /// Returns a field's value.
     pub fn get(&self, name: &str) -> Option<&RawValue> {
         self.fields()
             .find(|(own, _)| *own == name)
             .map(|(_, value)| value)
     }
 
-    /// Whether it has a field that a path names, as in [`Self::remove`].
+    /// Whether there is a field at a dotted path, as in [`Self::remove`].
     pub fn has(&self, path: &str) -> bool {
         match path.split_once('.') {
             Some((name, rest)) => self.object(name).has(rest),
@@ -65,13 +65,13 @@ impl Object {
         }
     }
 
-    /// Returns its fields in order.
+    /// Returns the non-null fields in order.
     pub fn fields(&self) -> impl Iterator<Item = (&str, &RawValue)> {
         let all = self.0.iter().map(|(name, value)| (name.as_str(), &**value));
         all.filter(|(_, value)| value.get() != "null")
     }
 
-    /// Returns a field's value if it is of a type, and else that type's default.
+    /// Returns a field's value as `T`, or `T`'s default if it is missing or has another type.
     pub fn read<T: DeserializeOwned + Default>(&self, name: &str) -> T {
         let value = self
             .get(name)
@@ -111,24 +111,24 @@ impl Object {
         Some(self.0.remove(place).1).filter(|value| value.get() != "null")
     }
 
-    /// Removes a field that has to be of a type if it is present.
+    /// Removes an optional field, and fails if it is not a `T`.
     pub(crate) fn take<T: DeserializeOwned>(&mut self, path: &str) -> Read<Option<T>> {
         self.remove(path)
             .map(|value| typed(path, value.get()))
             .transpose()
     }
 
-    /// Removes a field that has to be present.
+    /// Removes a required field, and fails if it is missing or not a `T`.
     pub(crate) fn need<T: DeserializeOwned>(&mut self, path: &str) -> Read<T> {
         self.take(path)?.ok_or_else(|| format!("missing field `{path}`"))
     }
 
-    /// Sets a field, in its old place if it has one.
+    /// Sets a field. An existing field keeps its position.
     pub fn set(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
         self.set_raw(name, raw(value));
     }
 
-    /// Does the same without copying the value.
+    /// Like [`Self::set`], but does not copy the value.
     pub(crate) fn set_raw(&mut self, name: &str, value: Raw) {
         match self.0.iter_mut().find(|(own, _)| own == name) {
             Some((_, old)) => *old = value,
@@ -136,7 +136,7 @@ impl Object {
         }
     }
 
-    /// Sets a field that a path names, as in [`Self::remove`].
+    /// Sets the field at a dotted path, as in [`Self::remove`].
     pub(crate) fn set_at(&mut self, path: &str, value: &(impl Serialize + ?Sized)) {
         match path.split_once('.') {
             Some((name, rest)) => self.set(name, &self.object(name).with(rest, value)),
@@ -144,14 +144,13 @@ impl Object {
         }
     }
 
-    /// Returns it with a field set.
     #[must_use]
     pub fn with(mut self, name: &str, value: &(impl Serialize + ?Sized)) -> Self {
         self.set(name, value);
         self
     }
 
-    /// Returns it with the fields of another object set.
+    /// Sets each non-null field of `other`, replacing existing values.
     #[must_use]
     pub fn overlaid(mut self, other: &Self) -> Self {
         for (name, value) in other.fields() {
@@ -160,21 +159,20 @@ impl Object {
         self
     }
 
-    /// Returns it followed by all fields of another object, which has none of its names.
+    /// Appends all fields of `other`, which must have no names in common with this object.
     #[must_use]
     pub(crate) fn joined(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// Returns it without the fields that are `null`.
     #[must_use]
     pub(crate) fn without_nulls(mut self) -> Self {
         self.0.retain(|(_, value)| value.get() != "null");
         self
     }
 
-    /// Replaces each value for which `change` returns another.
+    /// Replaces each value for which `change` returns `Some`.
     pub(crate) fn change(&mut self, change: impl Fn(&str, &RawValue) -> Option<Raw>) {
         for (name, value) in &mut self.0 {
             if let Some(changed) = change(name, value) {
@@ -209,7 +207,8 @@ impl<'de> Visitor<'de> for Object {
         f.write_str("an object")
     }
 
-    /// Of two fields with one name the last counts, so that a provider cannot read another value than was checked.
+    /// Keeps only the last of duplicate fields, so that a provider cannot read a different value from the one that was
+    /// checked.
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         let mut places = BTreeMap::new();
         while let Some((name, value)) = map.next_entry::<String, Raw>()? {

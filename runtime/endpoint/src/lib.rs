@@ -1,7 +1,8 @@
-//! The model endpoint: clients' requests and responses in `OpenAI`'s and Anthropic's protocols. They pass through to a provider of
-//! the same protocol as the JSON that was written, and are translated for any other.
+//! The model endpoint: client requests and responses in `OpenAI`'s and Anthropic's protocols. The original JSON passes
+//! through to a provider of the same protocol, and is translated for any other.
 //!
-//! It opens no socket. The daemon's server and the agent of a sandboxed program both serve it, and providers send what it writes.
+//! This crate opens no sockets. Both the daemon's server and the agent of a sandboxed program serve the endpoint, and
+//! providers send the request bodies that it builds.
 //!
 //! It may depend on `contracts`.
 
@@ -38,7 +39,7 @@ pub use prompt::ToolUse;
 pub use request::{add_instructions, add_lessons, end_users, latest_prompt, own_items};
 pub use stop::StopSequences;
 
-/// The paths of model calls.
+/// The URL path of each model API.
 pub const PATHS: [(&str, ModelApi); 5] = [
     ("/v1/chat/completions", ModelApi::Chat),
     ("/v1/responses", ModelApi::Responses),
@@ -47,7 +48,7 @@ pub const PATHS: [(&str, ModelApi); 5] = [
     ("/v1/embeddings", ModelApi::Embeddings),
 ];
 
-/// The longest silence of a stream. Proxies end a response after 60 s of it.
+/// Maximum idle time of a stream. Proxies close a response that is idle for 60 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Returns the API that is served at a path.
@@ -55,13 +56,12 @@ pub fn api_at(path: &str) -> Option<ModelApi> {
     PATHS.iter().find(|(own, _)| *own == path).map(|(_, api)| *api)
 }
 
-/// A client's call.
+/// A parsed model call from a client.
 pub struct Call {
-    /// Its request.
     pub request: RawRequest,
-    /// Its output limit.
+    /// Maximum number of output tokens.
     pub limit: Option<u32>,
-    /// Whether its task's lessons are added to it.
+    /// Whether to add the task's lessons to the request.
     pub lessons: bool,
 }
 
@@ -77,7 +77,7 @@ impl From<Call> for Question {
 }
 
 impl Call {
-    /// Returns the writer of its response, which keeps no more of the request than it needs.
+    /// Returns a responder for this call, which retains only the parts of the request that it needs.
     pub fn responder(&self) -> Responder {
         let request = &self.request;
         Responder(RawRequest {
@@ -95,7 +95,7 @@ impl Call {
     }
 }
 
-/// Reads a request.
+/// Parses and validates a request body.
 pub fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Result<Call, UserError> {
     request::read(api, body, now).map_err(|message| UserError::new(&codes::REQUEST_INVALID, message))
 }
@@ -103,7 +103,6 @@ pub fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Result<Call, UserErro
 /// Writes the response to one request.
 pub struct Responder(RawRequest);
 
-/// The next thing that a stream has to send.
 enum Next {
     Events(String),
     End(Result<Reply, UserError>),
@@ -119,8 +118,8 @@ async fn next(live: &LiveEvents, reply: &mut PendingReply) -> Next {
 }
 
 impl Responder {
-    /// Returns the response, and the hints that its provider was not sent. A stream begins with its first output or its first
-    /// keep-alive, so an error before that has its own status.
+    /// Returns the response, and the names of the hints that were not sent to the provider. A stream starts only with
+    /// its first output or keep-alive, so an earlier error gets its own HTTP status.
     pub async fn respond(self, mut reply: PendingReply, live: Arc<LiveEvents>) -> (Response, Vec<String>) {
         let streams = self.0.delivery.streams;
         let first = if streams {
@@ -173,7 +172,8 @@ impl Responder {
         }
     }
 
-    /// Returns the events that end a stream. If none was relayed, as on replay, they are written from the whole response.
+    /// Returns the events that end a stream. If none was relayed, as on replay, they are generated from the complete
+    /// response.
     fn rest(&self, reply: Result<Reply, UserError>, live: &LiveEvents) -> Result<String, CallError> {
         let whole = self.whole(reply)?;
         match live.rest() {

@@ -1,7 +1,7 @@
-//! The names by which a request finds the response that it continues, so that a conversation keeps its lessons.
+//! Lookup keys by which a request finds the response that it continues, so that a conversation keeps its lessons.
 //!
-//! Chat Completions and Messages have no conversation id. A response is recognized by the signature of its reasoning, by a tool call,
-//! or else by its text, together with the conversation's end user and first prompt.
+//! Chat Completions and Messages have no conversation id. A response is recognized by the signature of its reasoning,
+//! by a tool call, or else by its text, together with the conversation's end user and first prompt.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{ModelReply, RawRequest};
@@ -16,12 +16,12 @@ fn name(request: &RawRequest, mark: &[u8]) -> Digest {
     Digest::of_parts([b"lessons".as_slice(), user.as_bytes(), opening.as_bytes(), mark])
 }
 
-/// Clients join and trim the parts of a text in different ways.
+/// Strips all whitespace, because clients join and trim the parts of a text differently.
 fn without_spaces(text: &str) -> String {
     text.split_whitespace().collect()
 }
 
-/// Returns the names under which a reply is recorded if its request has lessons.
+/// Returns the keys under which a reply is recorded, if its request has lessons.
 pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
     if !request.delivery.is_receipt {
         return Vec::new();
@@ -45,7 +45,7 @@ pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
         .collect()
 }
 
-/// Returns the name of the latest response that a request repeats or refers to.
+/// Returns the key of the latest response that a request repeats or refers to.
 pub fn continued(request: &RawRequest) -> Option<Digest> {
     if let Some(id) = previous_response(request) {
         return Some(name_of(&id));

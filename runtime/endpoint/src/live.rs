@@ -1,11 +1,11 @@
-//! The events of a streamed response while they arrive.
+//! A buffer for the events of a streamed response.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::ports::model::{DeltaSink, ModelDelta, Relayed};
 use tokio::sync::Notify;
 
-/// Collects events until their client reads them, so that a slow client delays no model.
+/// Buffers events until the client reads them, so that a slow client does not delay the model.
 #[derive(Default)]
 pub struct LiveEvents {
     state: Mutex<State>,
@@ -17,9 +17,10 @@ struct State {
     unsent: String,
     held: String,
     ignored: Vec<String>,
-    /// The number of events that the client has got.
+    /// The number of events that were passed to the client.
     sent: usize,
-    /// Whether the request was sent again after that, so that further events would not continue the stream.
+    /// Whether the request was resent after the client had received events, so that further events would not continue
+    /// the stream.
     is_broken: bool,
 }
 
@@ -54,7 +55,7 @@ impl LiveEvents {
         }
     }
 
-    /// Waits for events that the client may have at once.
+    /// Waits for events that can be sent before the response is journaled.
     pub(crate) async fn next(&self) -> String {
         loop {
             let events = self.lock().take_unsent();
@@ -65,7 +66,7 @@ impl LiveEvents {
         }
     }
 
-    /// Returns the remaining events of a response that is in the journal; `None` if they would not continue the stream.
+    /// Returns the remaining events once the response is journaled, or `None` if they would not continue the stream.
     pub(crate) fn rest(&self) -> Option<String> {
         let mut state = self.lock();
         (!state.is_broken).then(|| state.take_unsent() + &state.held)

@@ -1,4 +1,4 @@
-//! Responses in a client's protocol: written from a model's output, spread into a stream of events, or gathered from one.
+//! Responses in a client's protocol: built from a model's output, split into a stream of events, or assembled from one.
 
 use anthill_contracts::job::protocol::Reply;
 use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, StopReason, Usage};
@@ -12,26 +12,22 @@ mod chat;
 mod messages;
 mod responses;
 
-/// What a model wrote, in no particular protocol.
+/// A model's output, independent of any protocol.
 pub struct Output {
-    /// Its text.
     pub text: String,
-    /// The words with which it refused.
+    /// The model's message, if it refused to answer.
     pub refusal: Option<String>,
-    /// Its tool calls.
     pub calls: Vec<ToolUse>,
-    /// Why it stopped.
     pub stop: StopReason,
-    /// The sequence at which its text was cut.
+    /// The stop sequence at which the text was truncated.
     pub stop_sequence: Option<String>,
-    /// The tokens that were charged.
     pub usage: Usage,
-    /// Those of the output that were reasoning.
+    /// The number of output tokens that were reasoning.
     pub reasoning_tokens: u64,
 }
 
 impl Output {
-    /// Returns the output of a reply that was recorded without a response for a client.
+    /// Converts a reply that was recorded without a response body for the client.
     pub(crate) fn of(reply: Reply) -> Self {
         let calls = reply.calls.into_iter().map(|call| ToolUse {
             id: call.id,
@@ -59,7 +55,7 @@ impl Output {
         }
     }
 
-    /// Returns the whole response to a request.
+    /// Returns the complete response body in the request's protocol.
     pub fn response(&self, request: &RawRequest) -> String {
         let response = match request.api {
             ModelApi::Chat => chat::whole(&request.delivery, self),
@@ -73,14 +69,13 @@ impl Output {
 /// Writes a response as server-sent events.
 pub struct EventWriter<'a> {
     request: &'a RawRequest,
-    /// The text that has been written before the response was complete.
+    /// The text that was streamed before the response was complete.
     text: String,
     events: String,
     count: u64,
 }
 
 impl<'a> EventWriter<'a> {
-    /// Starts the stream for a request.
     pub const fn new(request: &'a RawRequest) -> Self {
         Self {
             request,
@@ -90,12 +85,12 @@ impl<'a> EventWriter<'a> {
         }
     }
 
-    /// Returns the text that it has written.
+    /// Returns the text streamed so far.
     pub fn written(&self) -> &str {
         &self.text
     }
 
-    /// Returns the events for more text.
+    /// Returns the events that append `text` to the stream.
     pub fn text(&mut self, text: &str) -> String {
         match self.request.api {
             ModelApi::Chat => chat::text(self, text),
@@ -106,7 +101,7 @@ impl<'a> EventWriter<'a> {
         std::mem::take(&mut self.events)
     }
 
-    /// Returns the remaining events of a whole response, which begins with the text that has been written.
+    /// Returns the remaining events for the complete `response`, whose text starts with the text streamed so far.
     pub fn end(mut self, response: &str) -> String {
         let response = Object::of(response);
         match self.request.api {
@@ -117,7 +112,7 @@ impl<'a> EventWriter<'a> {
         self.events
     }
 
-    /// Adds an event that has a type.
+    /// Appends an event of the type `kind`.
     fn emit(&mut self, kind: &str, fields: &Object) {
         let mut data = Object::default().with("type", kind).overlaid(fields);
         if self.request.api == ModelApi::Responses {
@@ -127,14 +122,14 @@ impl<'a> EventWriter<'a> {
         self.events += &event(kind, &data.to_string());
     }
 
-    /// Returns the part of a block's text that has not been written, and forgets what has.
+    /// Returns the part of a block's text that has not been streamed yet, and resets the streamed text.
     fn rest_of(&mut self, text: &str) -> String {
         let written = std::mem::take(&mut self.text);
         text.strip_prefix(&written).unwrap_or_default().to_owned()
     }
 }
 
-/// Returns a server-sent event.
+/// Formats a server-sent event.
 pub fn event(name: &str, data: &str) -> String {
     let data = data.replace(['\n', '\r'], "\ndata: ");
     if name.is_empty() {
@@ -144,47 +139,44 @@ pub fn event(name: &str, data: &str) -> String {
     }
 }
 
-/// The part that an event plays in its stream.
+/// The role of an event in its stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// It holds no output, so another try could still take its place.
+    /// Carries no output, so a retry could still replace it.
     Opening,
-    /// It holds output.
     Output,
-    /// It belongs to a tool call.
+    /// Part of a tool call.
     Call,
-    /// It holds nothing but token counts.
+    /// Carries only token counts.
     Usage,
-    /// It says that the response is complete.
+    /// Marks the response as complete.
     End,
-    /// It is no event, but the whole response.
+    /// The complete response instead of an event.
     Whole,
 }
 
-/// Gathers the whole response from a provider's events.
+/// Assembles the complete response from a provider's events.
 pub struct Gatherer {
     api: ModelApi,
-    /// The response's own fields.
+    /// The response's top-level fields.
     head: Object,
-    /// Its choices, items or blocks.
     parts: Vec<Gathered>,
     is_whole: bool,
     /// The tool calls of a chat completion's stream.
     calls: Vec<chat::StreamedCall>,
 }
 
-/// A choice, an item or a block.
+/// A choice, item or content block of a streamed response.
 #[derive(Default)]
 struct Gathered {
     index: u64,
-    /// Its fields as they first came.
+    /// The initial fields.
     start: Object,
-    /// The sum of its deltas.
+    /// The merged deltas.
     grown: Value,
 }
 
 impl Gatherer {
-    /// Starts on a response of a protocol.
     pub fn new(api: ModelApi) -> Self {
         Self {
             api,
@@ -195,12 +187,12 @@ impl Gatherer {
         }
     }
 
-    /// Returns the data of an event with the required fields that its server has left out, or `None` if it lacks none.
+    /// Returns an event's data with the required fields that the server omitted, or `None` if none is missing.
     pub fn completed(&mut self, data: &str, delivery: &Delivery) -> Option<String> {
         (self.api == ModelApi::Chat).then(|| chat::completed(data, delivery, &mut self.calls))?
     }
 
-    /// Takes in the data of an event.
+    /// Merges an event's data into the response, and classifies the event.
     pub fn take(&mut self, data: &str) -> Stage {
         if data.trim() == "[DONE]" {
             return Stage::End;
@@ -224,7 +216,7 @@ impl Gatherer {
         self.head.text("id")
     }
 
-    /// Returns the whole response.
+    /// Returns the complete response.
     pub fn finish(self) -> Object {
         match self.api {
             _ if self.is_whole => self.head,
@@ -247,7 +239,8 @@ impl Gatherer {
     }
 }
 
-/// Adds a delta to the sum of the earlier ones: texts grow, entries of lists are found by their `index`, and names stay.
+/// Merges a delta into the earlier ones: strings are appended, list entries are matched by their `index`, and a
+/// repeated identifier such as `id` or `role` is ignored.
 fn grow(sum: &mut Value, delta: Value) {
     match (sum, delta) {
         (_, Value::Null) => {}

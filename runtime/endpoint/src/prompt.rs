@@ -1,6 +1,7 @@
-//! The translation of a request into another protocol, through a form that holds what the protocols have in common.
+//! Translates a request into another protocol, through an intermediate form that has what the protocols have in common.
 //!
-//! A field with an equivalent keeps its value as written. A hint without one is left out and named, and anything else is refused.
+//! A field with an equivalent keeps its value as written. A hint without one is dropped and reported, and anything else
+//! is rejected.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ mod chat;
 mod messages;
 mod responses;
 
-/// The paths of one setting in chat completions, Responses and Messages; empty where a protocol lacks it.
+/// The path of each setting in Chat Completions, Responses and Messages; empty if the protocol lacks it.
 const SETTINGS: [[&str; 3]; 10] = [
     ["temperature", "temperature", "temperature"],
     ["top_p", "top_p", "top_p"],
@@ -32,7 +33,7 @@ const SETTINGS: [[&str; 3]; 10] = [
     ["service_tier", "service_tier", ""],
 ];
 
-/// Fields of a request that label it or tune the provider's own bookkeeping.
+/// Request fields that only label the request or tune the provider's bookkeeping.
 const HINTS: [&str; 13] = [
     "cache_control",
     "client_metadata",
@@ -41,7 +42,7 @@ const HINTS: [&str; 13] = [
     "prompt_cache_key",
     "prompt_cache_options",
     "prompt_cache_retention",
-    // It selects among earlier reasoning, which no other protocol is sent.
+    // This selects among earlier reasoning, which is never sent in another protocol.
     "reasoning.context",
     "reasoning.generate_summary",
     "reasoning.summary",
@@ -50,24 +51,24 @@ const HINTS: [&str; 13] = [
     "user",
 ];
 
-/// Fields that clients copy from a response into their next request, and that say nothing to a model.
+/// Fields that clients copy from a response into their next request, and that mean nothing to a model.
 const ECHOES: [&str; 6] = ["id", "index", "parsed", "parsed_arguments", "status", "type"];
 
-/// A request in no particular protocol.
+/// A request, independent of any protocol.
 #[derive(Default)]
 pub(crate) struct Prompt {
     pub(crate) items: Vec<Item>,
     pub(crate) tools: Vec<Tool>,
     pub(crate) choice: Option<Choice>,
-    /// The format of the response, as Responses writes it.
+    /// The response format, in the shape of the Responses API.
     pub(crate) format: Option<Object>,
-    /// The rows of [`SETTINGS`] that are set: the client's path, the row, and the value as chat completions writes it.
+    /// The rows of [`SETTINGS`] that are set: the client's path, the row, and the value in its Chat Completions form.
     settings: Vec<(&'static str, &'static [&'static str; 3], Raw)>,
     /// The fields and kinds of content that only the client's protocol has.
     pub(crate) foreign: Vec<String>,
-    /// The hints that are left out.
+    /// The hints that are dropped.
     pub(crate) ignored: BTreeSet<String>,
-    /// The stop sequences that the provider is not sent.
+    /// The stop sequences that are not sent to the provider.
     pub(crate) stops: StopSequences,
 }
 
@@ -89,16 +90,14 @@ pub(crate) enum Part {
     Text(String),
     /// A URL, usually a `data:` URL, and the level of detail.
     Image(String, Option<String>),
-    /// Such a URL, and a file name.
+    /// A URL, usually a `data:` URL, and a file name.
     File(String, Option<String>),
 }
 
 /// A model's call of a tool.
 #[derive(Debug, Clone)]
 pub struct ToolUse {
-    /// Its id.
     pub id: String,
-    /// The tool's name.
     pub name: String,
     /// The arguments as the model wrote them.
     pub arguments: String,
@@ -109,7 +108,7 @@ pub struct ToolUse {
 pub(crate) struct Tool {
     pub(crate) name: String,
     pub(crate) description: Option<String>,
-    /// The schema of a function's arguments, or a custom tool's format as Responses writes it.
+    /// The schema of a function's arguments, or a custom tool's format in the shape of the Responses API.
     pub(crate) schema: Option<Raw>,
     pub(crate) strict: Option<bool>,
     pub(crate) is_custom: bool,
@@ -138,7 +137,7 @@ pub(crate) fn no_equivalent(name: &str, api: ModelApi) -> String {
 }
 
 impl Prompt {
-    /// Reads a body without its model and its output limit.
+    /// Parses a request body from which the model and the output limit have been removed.
     pub(crate) fn read(api: ModelApi, mut body: Object) -> Read<Self> {
         let mut prompt = Self::default();
         for row in &SETTINGS {
@@ -193,7 +192,7 @@ impl Prompt {
             match row[column(api)] {
                 "" if row[0] == "stop" => self.stops = StopSequences::read(name, value.get())?,
                 "" => return Err(no_equivalent(name, api)),
-                // Providers reject it in a request without tools, where it means nothing.
+                // Providers reject this setting in a request without tools, and it has no effect there.
                 _ if row[0] == "parallel_tool_calls" && self.tools.is_empty() => {}
                 path @ "tool_choice.disable_parallel_tool_use" => {
                     let choice = object! { "type" => "auto" }.overlaid(&body.object("tool_choice"));
@@ -212,13 +211,13 @@ impl Prompt {
         Ok(body)
     }
 
-    /// Returns a setting by its name in chat completions.
+    /// Returns a setting by its name in Chat Completions.
     pub(crate) fn setting(&self, name: &str) -> Option<&str> {
         let found = self.settings.iter().find(|(_, row, _)| row[0] == name);
         found.map(|(.., value)| value.get())
     }
 
-    /// Notes the fields of a message, a part or a tool that have not been read.
+    /// Records the unread fields of a message, part or tool as ignored.
     fn ignore_rest(&mut self, object: &Object) {
         let rest = object
             .fields()
@@ -226,7 +225,8 @@ impl Prompt {
         self.ignored.extend(rest.map(|(name, _)| name.to_owned()));
     }
 
-    /// Reads content that is a string or a list of parts. `part` reads one of a type, and returns nothing for a foreign one.
+    /// Parses content that is a string or a list of parts. `part` parses one part by its type, and returns `None` for a
+    /// type that only the client's protocol has.
     fn content(
         &mut self,
         content: Option<Raw>,
@@ -250,7 +250,7 @@ impl Prompt {
         Ok(parts)
     }
 
-    /// Adds a tool that has the fields of Responses, apart from the name of its schema.
+    /// Adds a tool in the shape of the Responses API. `schema` is the name of the field that holds its schema.
     fn tool(&mut self, mut tool: Object, schema: &str, is_custom: bool) -> Read<()> {
         self.tools.push(Tool {
             name: tool.need("name")?,
@@ -263,7 +263,7 @@ impl Prompt {
         Ok(())
     }
 
-    /// Reads a format as Responses writes it.
+    /// Sets the response format, given in the shape of the Responses API.
     fn set_format(&mut self, format: Object) -> Read<()> {
         match format.text("type").as_str() {
             "text" => {}
@@ -276,7 +276,7 @@ impl Prompt {
         Ok(())
     }
 
-    /// Adds a message. No protocol but the client's may have a place for an image or a file that is not the user's.
+    /// Adds a message. An image or a file outside a user message is marked as untranslatable.
     fn message(&mut self, role: Role, parts: Vec<Part>) {
         if role != Role::User && !is_text(&parts) {
             self.foreign.push(format!(
@@ -291,7 +291,7 @@ impl Prompt {
         self.tools.iter().any(|tool| tool.is_custom && tool.name == name)
     }
 
-    /// Returns the instructions with which the conversation begins, and the items after them.
+    /// Returns the leading system instructions, and the items after them.
     fn opening(&self) -> (String, &[Item]) {
         let systems = self.items.iter().map_while(|item| match item {
             Item::Message(Role::System, parts) => Some(text_of(parts, "\n")),
@@ -327,7 +327,7 @@ fn is_text(parts: &[Part]) -> bool {
     parts.iter().all(|part| matches!(part, Part::Text(_)))
 }
 
-/// Joins the texts among some parts.
+/// Joins the text parts with `gap`.
 pub(crate) fn text_of(parts: &[Part], gap: &str) -> String {
     let texts = parts.iter().filter_map(|part| match part {
         Part::Text(text) => Some(text.as_str()),
@@ -342,7 +342,7 @@ pub(crate) fn inline(url: &str) -> Option<(&str, &str)> {
 }
 
 impl ToolUse {
-    /// Returns arguments as the object that Messages requires, also where the model wrote none.
+    /// Returns arguments as the JSON object that Messages requires, even if the model did not write one.
     pub(crate) fn input_of(arguments: &str) -> Raw {
         match serde_json::from_str::<Raw>(arguments) {
             Ok(input) if input.get().starts_with('{') => input,
@@ -351,7 +351,7 @@ impl ToolUse {
         }
     }
 
-    /// Returns it as chat completions writes it.
+    /// Returns the call in its Chat Completions form.
     pub(crate) fn in_chat(&self) -> Object {
         let [kind, field] = if self.is_custom {
             ["custom", "input"]
@@ -361,7 +361,7 @@ impl ToolUse {
         object! { "id" => self.id, "type" => kind, kind => object! { "name" => self.name, field => self.arguments } }
     }
 
-    /// Returns it as Responses writes it.
+    /// Returns the call in its Responses form.
     pub(crate) fn in_responses(&self) -> Object {
         let [kind, field] = if self.is_custom {
             ["custom_tool_call", "input"]

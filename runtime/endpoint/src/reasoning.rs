@@ -1,7 +1,8 @@
-//! The keys under which a response's reasoning is stored, so that it returns only to the conversation that produced it.
+//! The keys under which a response's reasoning is stored, so that it is restored only in the conversation that produced
+//! it.
 //!
-//! A key covers the end user and the response's first tool call. A random call ID proves that the client got that response. Some servers
-//! number their calls instead, and then the key also covers everything that the model had read.
+//! A key covers the end user and the response's first tool call. A random call ID proves that the client received that
+//! response. Some servers number their calls instead, and then the key also covers all of the model's input.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +43,6 @@ pub struct ReasoningKeys<'a> {
 }
 
 impl<'a> ReasoningKeys<'a> {
-    /// The conversation is hashed only when a key needs it.
     pub const fn new(request: &'a RawRequest) -> Self {
         Self {
             request,
@@ -50,7 +50,7 @@ impl<'a> ReasoningKeys<'a> {
         }
     }
 
-    /// Returns the key of the call at a position. One beyond the end stands for the response.
+    /// Returns the key of the call at `position`. A position past the end means the response.
     pub fn of(&mut self, call: &ToolCall, position: usize) -> Digest {
         let mut key = name_of_call(&call.call, &call.tool, &call.args);
         for user in end_users(self.request) {
@@ -64,7 +64,7 @@ impl<'a> ReasoningKeys<'a> {
     }
 }
 
-/// Whether no other conversation can have a call with this ID.
+/// Whether a call's ID looks random enough that no other conversation can have it.
 pub fn has_random_id(call: &ToolCall) -> bool {
     let id = call.call.replace(&call.tool, "");
     let mut words = id.split(|letter: char| !letter.is_ascii_alphanumeric());
@@ -86,7 +86,7 @@ fn prefixes(request: &RawRequest) -> Vec<Digest> {
         .unwrap_or_else(|| own_items(request))
     {
         let item = serde_json::from_str(&text).unwrap_or(Value::String(text));
-        // A system prompt counts the same in every protocol.
+        // Hash only the content of a system message, so that the hash is the same in every protocol.
         hash = with_content(
             hash,
             if item["role"] == "system" {
@@ -108,7 +108,7 @@ fn prefixes(request: &RawRequest) -> Vec<Digest> {
     prefixes
 }
 
-/// Adds only the values to a hash, so a text is the same as a list with one text part.
+/// Adds only the leaf values to a hash, so that a string and a list with one text part hash the same.
 fn with_content(hash: Digest, value: &Value) -> Digest {
     match value {
         Value::Null => hash,

@@ -1,6 +1,7 @@
-//! The names by which a request refers to earlier responses, and the reasoning that goes back to a provider with them.
+//! Lookup keys by which a request refers to earlier responses, and the restoration of their reasoning for the provider.
 //!
-//! A name is the hash of an id. A step records the names of its response, and a tenant finds only those of its own jobs.
+//! A key is the hash of an id. A step records the keys of its response, and a tenant can find only the keys of its own
+//! jobs.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +14,18 @@ use crate::json::{Object, Raw};
 
 /// A reference from one item of a request to an item of an earlier response.
 pub struct Reference {
-    /// That item's id.
+    /// The id of the referenced item.
     pub id: String,
-    /// Whether the request makes sense without it, as it does without reasoning.
+    /// Whether the request is still valid without the item, which is the case for reasoning.
     pub is_optional: bool,
 }
 
-/// Returns the name of a response or an item.
+/// Returns the key of a response or an item.
 pub fn name_of(id: &str) -> Digest {
     Digest::of_parts([b"response".as_slice(), id.as_bytes()])
 }
 
-/// Returns the name of a tool call. Some servers number their calls from 0, so it covers the arguments too.
+/// Returns the key of a tool call. Some servers number their calls from 0, so it also covers the arguments.
 pub fn name_of_call(id: &str, tool: &str, arguments: &Value) -> Digest {
     Digest::of_parts([
         b"call".as_slice(),
@@ -34,13 +35,13 @@ pub fn name_of_call(id: &str, tool: &str, arguments: &Value) -> Digest {
     ])
 }
 
-/// Returns a call's arguments as a value: an object, or else the text itself.
+/// Parses a call's arguments as a JSON object, or else returns the text as a string.
 pub fn arguments_of(text: &str) -> Value {
     let object = serde_json::from_str(text).ok().filter(Value::is_object);
     object.unwrap_or_else(|| text.into())
 }
 
-/// Returns the names under which a reply is recorded.
+/// Returns the keys under which a reply is recorded.
 pub fn names_of(request: &RawRequest, reply: &ModelReply) -> Vec<Digest> {
     let mut names = Vec::new();
     if let Some(raw) = reply
@@ -69,7 +70,8 @@ pub fn previous_response(request: &RawRequest) -> Option<String> {
         .filter(|id| !id.is_empty())
 }
 
-/// Returns a request with the turns that it refers to in place of its references, if it has any.
+/// Returns the request with its references replaced by the items they refer to, or `None` if it has no resolved
+/// references.
 pub fn filled_in(request: &RawRequest) -> Option<RawRequest> {
     let items = request.resolved.items.clone()?;
     let mut fields = Object::of(&request.fields);
@@ -94,7 +96,7 @@ pub fn output_items(reply: &ModelReply) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Returns the reference that an item of a Responses request is, if it has no content of its own.
+/// Parses an item of a Responses request as a reference. Returns `None` if the item has content of its own.
 pub fn reference_in(item: &str) -> Option<Reference> {
     let item = Object::of(item);
     let id = item.read::<Option<String>>("id")?;
@@ -107,7 +109,7 @@ pub fn reference_in(item: &str) -> Option<Reference> {
     Some(Reference { id, is_optional })
 }
 
-/// Returns the name of the first tool call in an item.
+/// Returns the key of the first tool call in an item.
 pub(crate) fn call_in(api: ModelApi, item: &Object) -> Option<Digest> {
     first_call(api, item).map(|call| name_of_call(&call.call, &call.tool, &call.args))
 }
@@ -148,7 +150,7 @@ fn has_reasoning(item: &Object) -> bool {
         || item.text("role") == "assistant" && item.list("content").iter().any(is_signed)
 }
 
-/// Whether a client returns the model's reasoning itself, so that none has to be looked up.
+/// Whether the client sends the model's reasoning back itself, so that none has to be looked up.
 pub fn returns_reasoning(request: &RawRequest) -> bool {
     request
         .conversation()
@@ -156,13 +158,13 @@ pub fn returns_reasoning(request: &RawRequest) -> bool {
         .any(|item| has_reasoning(&Object::of(item)))
 }
 
-/// Puts recorded reasoning back into the items that a provider is sent. Returns whether there was any.
+/// Restores recorded reasoning into the items for the provider, and returns whether there was any.
 pub(crate) fn restore(api: ModelApi, items: &mut Vec<Object>, mut states: BTreeMap<Digest, &Value>) -> bool {
     let count = states.len();
     let mut place = items.len();
     while place > 0 {
         place -= 1;
-        // Each is used once, or a small request could repeat a large state without limit.
+        // Each state is used only once, or else a small request could repeat a large state without limit.
         let Some(state) = call_in(api, &items[place]).and_then(|name| states.remove(&name)) else {
             continue;
         };

@@ -1,4 +1,4 @@
-//! A client's request: how it is taken apart for the record, and put together again.
+//! Splits a client's request into parts for the journal, and reassembles it.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroU32;
@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::Call;
 use crate::json::{Object, Raw, Read, object, raw, typed};
 
-/// Fields that only label a request. Clients often make them up anew, so a replay does not compare them.
+/// Fields that only label a request. Clients often generate new values each time, so a replay does not compare them.
 const LABELS: [&str; 7] = [
     "client_metadata",
     "metadata",
@@ -22,7 +22,7 @@ const LABELS: [&str; 7] = [
     "user",
 ];
 
-/// The names of the output limit.
+/// The field names for the output limit.
 const LIMITS: [&str; 3] = ["max_tokens", "max_completion_tokens", "max_output_tokens"];
 
 /// Returns the field that holds the conversation.
@@ -36,7 +36,7 @@ pub(crate) const fn conversation_field(api: ModelApi) -> &'static str {
 pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
     let mut fields: Object = serde_json::from_slice(body)
         .map_err(|error| format!("invalid request body: expected a JSON object: {error}"))?;
-    // The checks could not read a name or a URL that has one, although a provider might.
+    // The checks cannot parse a name or URL with a lone surrogate, but a provider might.
     if has_lone_surrogate(body) {
         return Err(
             "invalid request body: it has half of a surrogate pair, such as `\\ud800`; send whole characters"
@@ -103,7 +103,7 @@ fn has_lone_surrogate(mut json: &[u8]) -> bool {
     false
 }
 
-/// Removes the conversation if it is a list. A prompt that is one string stays among the fields.
+/// Removes and returns the conversation if it is a list. A prompt that is a single string stays in `fields`.
 fn items_of(api: ModelApi, fields: &mut Object) -> Read<Vec<String>> {
     let name = conversation_field(api);
     match fields.get(name).map(RawValue::get) {
@@ -130,7 +130,8 @@ fn items_of(api: ModelApi, fields: &mut Object) -> Read<Vec<String>> {
         .collect())
 }
 
-/// Returns a request's own items, with a prompt that is one string as an item.
+/// Returns the items that the client sent, without resolving references. A prompt that is a single string becomes an
+/// item.
 pub fn own_items(request: &RawRequest) -> Vec<String> {
     let mut items = request.items.clone();
     if request.api == ModelApi::Responses
@@ -141,7 +142,8 @@ pub fn own_items(request: &RawRequest) -> Vec<String> {
     items
 }
 
-/// Returns the body that the client sent, without its model, its output limit and `stream`, and with earlier responses filled in.
+/// Returns the body that the client sent, without its model, its output limit and `stream`, and with earlier responses
+/// inlined.
 pub(crate) fn body(request: &RawRequest) -> Read<Object> {
     let fields: Object = typed("request", &request.fields)?;
     let mut body = fields.overlaid(&Object::of(&request.delivery.labels));
@@ -181,12 +183,11 @@ pub(crate) fn prompts(request: &RawRequest) -> impl DoubleEndedIterator<Item = S
     prompts.chain(only).filter(|prompt| !prompt.is_empty())
 }
 
-/// Returns a request's latest prompt.
 pub fn latest_prompt(request: &RawRequest) -> String {
     prompts(request).next_back().unwrap_or_default()
 }
 
-/// Appends lessons, one on each line, to a request's system prompt.
+/// Appends lessons, one per line, to a request's system prompt.
 pub fn add_lessons(request: &mut RawRequest, lessons: &str) {
     if !lessons.is_empty() {
         add_instructions(request, &format!("{LESSONS_HEADING}{lessons}"));
@@ -226,7 +227,7 @@ pub fn add_instructions(request: &mut RawRequest, text: &str) {
     request.fields = fields.to_string();
 }
 
-/// Returns the names that a request gives its end user.
+/// Returns the end-user identifiers in a request.
 pub fn end_users(request: &RawRequest) -> Vec<String> {
     let labels = Object::of(&request.delivery.labels);
     let names = [

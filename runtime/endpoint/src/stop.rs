@@ -1,4 +1,4 @@
-//! Stop sequences for a provider whose protocol has none: its text is cut where the first one begins.
+//! Emulates stop sequences for a provider whose protocol has none, by truncating its text at the first match.
 
 use crate::json::{Read, typed};
 
@@ -10,13 +10,13 @@ const SEQUENCE_BYTES_MAX: usize = 256;
 #[derive(Debug, Clone, Default)]
 pub struct StopSequences {
     sequences: Vec<String>,
-    /// The latest text, with which a sequence may begin.
+    /// Buffered text that may be the start of a sequence.
     held: String,
     has_stopped: bool,
 }
 
 impl StopSequences {
-    /// Reads the JSON of one sequence or of a list.
+    /// Parses JSON that is one sequence or a list of them.
     pub(crate) fn read(name: &str, json: &str) -> Read<Self> {
         let sequences: Vec<String> = if json.starts_with('"') {
             vec![typed(name, json)?]
@@ -35,7 +35,7 @@ impl StopSequences {
         })
     }
 
-    /// Returns the position at which a text stops, and the sequence that stands there.
+    /// Returns the offset of the first stop sequence in `text`, and that sequence.
     pub fn first_in(&self, text: &str) -> Option<(usize, &String)> {
         self.sequences
             .iter()
@@ -43,7 +43,7 @@ impl StopSequences {
             .min()
     }
 
-    /// Takes the next text of a stream, and returns the text that the client may have now.
+    /// Consumes the next chunk of a stream, and returns the text that can be sent to the client now.
     pub fn pass(&mut self, text: &str) -> String {
         if self.has_stopped {
             return String::new();

@@ -1,4 +1,4 @@
-//! What a request may cost: its size, and the features that change its price or reach outside the model.
+//! Inspects a request for cost: its size, and the features that change its price or reach outside the model.
 
 use anthill_contracts::ports::model::{ModelApi, RawRequest, Resolved};
 use anthill_contracts::ports::tool::json_bytes;
@@ -35,7 +35,8 @@ const GUARDED_FIELDS: [&str; 25] = [
     "search_parameters",
 ];
 
-/// Features that no operator can allow: they name objects that other tenants may have stored, or end after the response.
+/// Features that no operator can allow, because they refer to objects that other tenants may have stored, or outlive
+/// the response.
 pub const NEVER_ALLOWED: [&str; 4] = ["background", "container", "conversation", "thread"];
 
 /// The types of tools that the client runs, without the date that Anthropic appends.
@@ -51,7 +52,7 @@ const CLIENT_TOOLS: [&str; 9] = [
     "text_editor",
 ];
 
-/// How deep parts lie within parts: a message, a tool's result, a document, and its content.
+/// Maximum nesting depth of parts: a message, a tool result, a document, and its content.
 const DEPTH_MAX: usize = 4;
 
 /// Whether a field has the value that the APIs assume without it.
@@ -72,7 +73,7 @@ pub(crate) fn is_default(name: &str, json: &str) -> bool {
     }
 }
 
-/// Measures a request whose references have been filled in, and lists the features that an operator has to allow.
+/// Measures a request whose references are resolved, and lists the features that an operator has to allow.
 pub fn survey(request: &mut RawRequest) {
     let mut found = Resolved::default();
     let fields = Object::of(&request.fields);
@@ -107,7 +108,7 @@ pub fn survey(request: &mut RawRequest) {
     resolved.guarded = found.guarded;
 }
 
-/// Notes the hosted tools in a request, an item or a namespace. A type that is not known counts as hosted.
+/// Records the hosted tools in a request, item or namespace. An unknown type counts as hosted.
 fn tools(holder: &Object, found: &mut Resolved, depth: usize) {
     for tool in holder.read::<Vec<Raw>>("tools") {
         let tool = Object::of(tool.get());
@@ -131,7 +132,7 @@ fn tools(holder: &Object, found: &mut Resolved, depth: usize) {
     }
 }
 
-/// Notes the images and files in an item or a part, and returns the bytes that they take.
+/// Records the images and files in an item or part, and returns their size in bytes.
 fn part(part: &Object, found: &mut Resolved, depth: usize) -> usize {
     let kind = part.text("type");
     let source = match kind.as_str() {
@@ -202,14 +203,14 @@ pub fn has_hidden_input(request: &RawRequest) -> bool {
         || compacts(request)
 }
 
-/// Whether the provider may summarize the conversation first, for which it reads the prompt once more.
+/// Whether the provider may summarize the conversation first, which reads the prompt a second time.
 fn compacts(request: &RawRequest) -> bool {
     Object::of(&request.fields)
         .get("context_management")
         .is_some_and(|edits| edits.get().contains("compact"))
 }
 
-/// Whether a request asks for `OpenAI`'s long cache, whose writes cost twice as much and are not counted apart.
+/// Whether a request uses `OpenAI`'s long cache, whose writes cost twice as much and are not reported separately.
 pub fn writes_long_cache(request: &RawRequest) -> bool {
     let ttl = Object::of(&request.fields)
         .object("prompt_cache_options")
@@ -217,7 +218,7 @@ pub fn writes_long_cache(request: &RawRequest) -> bool {
     !["", "5m", "30m"].contains(&ttl.as_str())
 }
 
-/// Returns how many more times than usual the prompt may be billed, because of long cache writes and compaction.
+/// Returns how many extra times the prompt may be billed, because of long cache writes and compaction.
 pub fn extra_prompt_costs(request: &RawRequest) -> u64 {
     let mut texts = request.conversation().iter().chain([&request.fields]);
     let is_long =

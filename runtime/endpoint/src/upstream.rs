@@ -1,4 +1,4 @@
-//! The body that a provider is sent for a client's request.
+//! Builds the body that is sent to a provider for a client's request.
 
 use std::collections::BTreeMap;
 
@@ -29,18 +29,18 @@ const KNOWN_FIELDS: [&str; 12] = [
 
 /// A request in a provider's protocol, without its model, its output limit and `stream`.
 pub struct Upstream {
-    /// The body.
     pub body: Object,
-    /// The client's hints that it lacks.
+    /// The client's hints that were dropped from `body`.
     pub ignored: Vec<String>,
-    /// Whether recorded reasoning was put back into it.
+    /// Whether recorded reasoning was restored into `body`.
     pub has_states: bool,
-    /// The stop sequences that it lacks.
+    /// The stop sequences that the provider's protocol cannot express.
     pub stops: StopSequences,
 }
 
 impl Upstream {
-    /// Passes a request through if `api` is its own protocol, and else translates it. `states` is the provider's earlier reasoning.
+    /// Passes a request through if `api` is its own protocol, and otherwise translates it. `states` is the provider's
+    /// earlier reasoning.
     pub fn new(request: &RawRequest, api: ModelApi, states: BTreeMap<Digest, &Value>) -> Read<Self> {
         let mut body = body(request)?;
         let mut ignored = Vec::new();

@@ -1,7 +1,7 @@
-//! A client's request as a program would have asked it.
+//! Converts a client's request into the typed form in which programs call a model.
 //!
-//! This form loses the order of parts and the text of numbers. It serves transcripts, providers without a protocol, and the replay
-//! of journals up to format 11, which recorded calls of the endpoint in it.
+//! This form loses the order of parts and the text of numbers. It is used for transcripts, for providers without a
+//! protocol, and to replay journals up to format 11, which recorded endpoint calls in it.
 
 use anthill_contracts::job::protocol::{BeginTool, Earlier, Question, RequestedCall};
 use anthill_contracts::ports::model::{
@@ -15,7 +15,7 @@ use crate::references::arguments_of;
 use crate::request::body;
 use crate::survey::is_default;
 
-/// Returns a request as a question, and the first thing in it that a question cannot hold.
+/// Converts a request to a `Question`, and also returns the name of a feature that was lost in the conversion, if any.
 pub fn question_of(request: &RawRequest) -> Read<(Question, Option<String>)> {
     if request.api == ModelApi::Embeddings {
         return Err("this model has no embeddings".to_owned());

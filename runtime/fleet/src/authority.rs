@@ -1,10 +1,10 @@
-//! The authority of a fleet: a key that signs a certificate for each node, and what a certificate says.
+//! The fleet's certificate authority, which issues and verifies node certificates.
 //!
-//! Every key is an Ed25519 key, and the authority signs each certificate itself, so a certificate is checked with one
-//! signature. A chain of authorities was rejected: a fleet has 64 nodes, and each joins once.
+//! All keys are Ed25519, and the authority signs every certificate directly, so verifying one takes a single signature
+//! check. Intermediate authorities are not used, because a fleet has at most 64 nodes and each joins once.
 //!
-//! A certificate may name the tenants for which its node works, and their groups, each as a URI among the node's names. One that
-//! names no tenants is for all of them, as those of older programs are.
+//! A certificate may list the tenants that its node serves, and their groups, as URIs among its subject alternative
+//! names. A certificate that lists no tenants, such as one from an older version, allows all of them.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -26,88 +26,81 @@ use serde::{Deserialize, Serialize};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-/// The name that every node has in TLS.
+/// The TLS server name that all nodes share.
 pub(crate) const NODE_NAME: &str = "node.anthill.internal";
 
-/// The name that only the node has which keeps the authority: a joining node tells no other one its token.
+/// The TLS server name that only the authority node has, so that a joining node reveals its token to no other node.
 pub(crate) const KEEPER_NAME: &str = "authority.anthill.internal";
 
-/// How the URI of a tenant begins; its name follows.
+/// URI prefix that is followed by a tenant's name.
 const TENANT_URI: &str = "anthill:tenant:";
 
-/// How the URI of a group begins; its number follows.
+/// URI prefix that is followed by a group's number.
 const GROUP_URI: &str = "anthill:group:";
 
-/// Most tenants and groups that a certificate names. Each node sends those of all others in one frame.
+/// Maximum number of tenants and groups in a certificate. A node sends the certificates of all members in one frame.
 pub(crate) const TENANTS_MAX: usize = 100;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// How long a certificate holds.
+/// Validity period of a certificate.
 const LIFETIME_MS: u64 = 30 * 24 * HOUR_MS;
 
-/// A certificate is renewed when this much of its time is left.
+/// A certificate is renewed when less than this time remains.
 pub(crate) const RENEWAL_MS: u64 = LIFETIME_MS / 3;
 
-/// A certificate begins earlier than it is made, for clocks that are a little behind.
+/// Certificates are backdated by this much, to tolerate clocks that run slightly late.
 const BEGINS_EARLIER_MS: u64 = HOUR_MS;
 
-/// What a certificate of the fleet says of its node.
+/// The contents of a node's certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrolled {
-    /// Its number.
     pub node: u64,
-    /// What its operator calls it.
+    /// The name that the operator gave the node.
     pub name: String,
-    /// Its public key.
+    /// The node's public key.
     pub key: [u8; 32],
-    /// When the certificate begins.
+    /// The start of the validity period.
     pub begins: Timestamp,
-    /// When it ends.
+    /// The end of the validity period.
     pub ends: Timestamp,
-    /// The tenants for which the node may work; none where that is all of them.
+    /// The tenants that the node may serve, or `None` for all.
     #[serde(default)]
     pub tenants: Option<BTreeSet<TenantId>>,
-    /// The groups of these tenants.
+    /// The groups of `tenants`.
     #[serde(default)]
     pub groups: BTreeSet<u32>,
 }
 
 impl Enrolled {
-    /// When the certificate was made.
     pub(crate) const fn made(&self) -> Timestamp {
         Timestamp(self.begins.0.saturating_add(BEGINS_EARLIER_MS))
     }
 
-    /// Whether a certificate gives the same node the same rights by the same key.
+    /// Returns whether both certificates grant the same rights to the same node and key.
     pub(crate) fn says_the_same(&self, other: &Self) -> bool {
         (self.node, self.key) == (other.node, other.key)
             && (&self.tenants, &self.groups) == (&other.tenants, &other.groups)
     }
 }
 
-/// For whom a certificate is made.
+/// The node that a certificate is issued to.
 pub(crate) struct Subject<'a> {
-    /// The node's number.
     pub(crate) node: u64,
-    /// What its operator calls it.
     pub(crate) name: &'a str,
-    /// Its public key.
     pub(crate) key: [u8; 32],
-    /// Whether this node keeps the authority.
     pub(crate) is_keeper: bool,
-    /// The tenants for which it may work; none for all.
+    /// The tenants that the node may serve, or `None` for all.
     pub(crate) tenants: Option<&'a BTreeSet<TenantId>>,
-    /// The groups of these tenants.
+    /// The groups of `tenants`.
     pub(crate) groups: &'a BTreeSet<u32>,
 }
 
-/// The authority with its key, which no text of it shows. Clones are the same.
+/// The certificate authority with its private key, which is never formatted. Clones share the key.
 #[derive(Clone)]
 pub(crate) struct Authority(Arc<CertifiedIssuer<'static, KeyPair>>);
 
 impl Authority {
-    /// The authority with this key.
     pub(crate) fn of(key: KeyPair) -> Self {
         let mut params = CertificateParams::default();
         params
@@ -119,27 +112,24 @@ impl Authority {
         Self(Arc::new(issuer.expect("an authority signs its own certificate")))
     }
 
-    /// Its own certificate.
+    /// Returns the authority's self-signed certificate.
     pub(crate) fn certificate(&self) -> &CertificateDer<'static> {
         self.0.der()
     }
 
-    /// Its public key.
     pub(crate) fn key(&self) -> AuthorityKey {
         AuthorityKey(public_key(self.0.key()))
     }
 
-    /// Returns its private key as PEM.
     pub(crate) fn secret(&self) -> String {
         self.0.key().serialize_pem()
     }
 
-    /// Its signature.
     pub(crate) fn sign(&self, bytes: &[u8]) -> [u8; 64] {
         sign(self.0.key(), bytes)
     }
 
-    /// A certificate that begins now.
+    /// Issues a certificate that is valid at `now`.
     pub(crate) fn issue(&self, subject: &Subject<'_>, now: Timestamp) -> Vec<u8> {
         let mut names = vec![NODE_NAME.to_owned(), name_of(subject.node)];
         names.extend(subject.is_keeper.then(|| KEEPER_NAME.to_owned()));
@@ -165,22 +155,20 @@ impl Authority {
     }
 }
 
-/// The public half of an authority.
+/// The public key of a certificate authority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AuthorityKey([u8; 32]);
 
 impl AuthorityKey {
-    /// The key in the authority's certificate.
     pub(crate) fn of(certificate: &[u8]) -> Result<Self, CertificateError> {
         Ok(Self(key_in(&parse(certificate)?)?))
     }
 
-    /// Whether the authority has signed these bytes.
     pub(crate) fn has_signed(&self, bytes: &[u8], signature: &[u8]) -> bool {
         is_signed(&self.0, bytes, signature)
     }
 
-    /// What a certificate says, if the authority has signed it. Whether its time is over is not asked.
+    /// Verifies that the authority signed a certificate, and parses it. Does not check the validity period.
     pub(crate) fn read(&self, certificate: &[u8]) -> Result<Enrolled, CertificateError> {
         let parsed = parse(certificate)?;
         let signed: &[u8] = parsed.tbs_certificate.as_ref();
@@ -204,7 +192,7 @@ impl AuthorityKey {
     }
 }
 
-/// A public key that a certificate is made for.
+/// The public key that a certificate is issued for.
 struct NodeKey([u8; 32]);
 
 impl PublicKeyData for NodeKey {
@@ -217,42 +205,40 @@ impl PublicKeyData for NodeKey {
     }
 }
 
-/// Random bytes of the system.
+/// Returns bytes from the operating system's random number generator.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
     let drawn = generate(&SystemRandom::new());
     drawn.expect("the operating system gives random bytes").expose()
 }
 
-/// A new key.
 pub(crate) fn new_key() -> KeyPair {
     KeyPair::generate_for(&PKCS_ED25519).expect("the operating system gives random bytes")
 }
 
-/// The public half of a key.
 pub(crate) fn public_key(key: &KeyPair) -> [u8; 32] {
     let bytes = key.public_key_raw().try_into();
     bytes.expect("an Ed25519 key has 32 bytes")
 }
 
-/// The signature of a key.
 pub(crate) fn sign(key: &KeyPair, bytes: &[u8]) -> [u8; 64] {
     let signature = key.sign(bytes).expect("an Ed25519 key signs any bytes");
     signature.try_into().expect("an Ed25519 signature has 64 bytes")
 }
 
-/// Whether the holder of a key has signed these bytes.
+/// Returns whether `signature` is a valid signature of `bytes` by `key`.
 pub(crate) fn is_signed(key: &[u8; 32], bytes: &[u8], signature: &[u8]) -> bool {
     let key = UnparsedPublicKey::new(&ED25519, key);
     key.verify(bytes, signature).is_ok()
 }
 
-/// What a token tells of the authority's certificate: 128 bits of its hash, which no other certificate can be made to have.
+/// Returns the fingerprint by which a join token pins the authority's certificate: 128 bits of its hash, enough to
+/// resist second preimages.
 pub(crate) fn fingerprint(certificate: &[u8]) -> String {
     let hash = blake3::hash(certificate).to_hex();
     hash[..32].to_owned()
 }
 
-/// The name of one node in its certificate.
+/// Returns the DNS name that identifies a node in its certificate.
 fn name_of(node: u64) -> String {
     format!("n{node:016x}.{NODE_NAME}")
 }
@@ -280,7 +266,7 @@ fn node_in(certificate: &X509Certificate<'_>) -> Option<u64> {
     })
 }
 
-/// What a certificate names by URIs that begin so.
+/// Parses the certificate's subject alternative name URIs that start with `prefix`.
 fn named_in<T: FromStr + Ord>(
     certificate: &X509Certificate<'_>,
     prefix: &str,

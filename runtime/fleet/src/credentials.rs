@@ -1,9 +1,10 @@
-//! What a node shows to its fleet, and whom it believes: its key and certificate, the authority's certificate, members and
+//! A node's fleet credentials: its key and certificate, the authority's certificate, and the known members and
 //! revocations.
 //!
-//! All of it lies in the folder `fleet` of the data directory. Commands change the folder beside a running daemon, which
-//! looks at it with [`Credentials::refresh`]. What other nodes tell counts at once, and is written down with
-//! [`Credentials::keep_members`]; where the disk does not take it, it is told again with the next link.
+//! They are stored in the `fleet` folder of the data directory. CLI commands may change it while a daemon runs, which
+//! picks up the changes with [`Credentials::refresh`]. Information from other nodes takes effect at once and is
+//! persisted by [`Credentials::keep_members`]. If that write fails, the information is received again over the next
+//! link.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -33,21 +34,21 @@ use crate::revocation::{Revocation, for_good};
 use crate::tls::{self, Class, Shown, Trust, flaw_in_words};
 use crate::tokens::{Rights, Tokens};
 
-/// What a node shows and trusts. Clones are the same; a renewal counts for new links.
+/// A node's identity and trust store. Clones share their state, and a renewal applies to new links.
 #[derive(Clone)]
 pub struct Credentials(Arc<Shared>);
 
 struct Shared {
     folder: Folder,
     clock: Arc<dyn Clock>,
-    /// The revision of the folder that was looked at last.
+    /// The last directory revision that was loaded.
     seen: Mutex<Option<Vec<u8>>>,
     own: Mutex<Arc<Own>>,
-    /// Those who check certificates look here.
+    /// Shared with the TLS certificate verifiers.
     records: Arc<Mutex<Records>>,
 }
 
-/// What the folder says of this node.
+/// This node's keys and certificates as loaded from disk, with the TLS configurations built from them.
 struct Own {
     fleet: CertificateDer<'static>,
     fleet_key: AuthorityKey,
@@ -61,7 +62,7 @@ struct Own {
 }
 
 impl Credentials {
-    /// Reads them from a folder; `None` where the node belongs to no fleet.
+    /// Loads the credentials from `folder`. Returns `None` if the node is not in a fleet.
     pub fn open(folder: &Path, clock: Arc<dyn Clock>) -> Result<Option<Self>, UserError> {
         let folder = Folder::new(folder);
         let seen = folder.revision()?;
@@ -80,7 +81,8 @@ impl Credentials {
         }))))
     }
 
-    /// Begins a fleet whose authority this node keeps, and takes the node in. One that was interrupted is finished.
+    /// Creates a fleet with this node as its authority and first member. Completes an earlier attempt that was
+    /// interrupted.
     pub fn create(folder: &Path, node: u64, name: &str, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
         let place = Folder::new(folder);
         place.create("")?;
@@ -116,15 +118,15 @@ impl Credentials {
         Self::installed(folder, clock)
     }
 
-    /// Reads what was written just now.
+    /// Loads credentials that were just installed, and fails if there are none.
     pub(crate) fn installed(folder: &Path, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
         Self::open(folder, clock)?.ok_or_else(|| no_fleet(folder))
     }
 
-    /// Takes over what a command has changed in the folder. False where that is nothing; an error where the folder is gone or
-    /// cannot be used, and then what was read before still counts.
+    /// Reloads the credentials if a command has changed them on disk, and returns whether it has. If the directory is
+    /// missing or invalid, returns an error and keeps the previous credentials.
     pub fn refresh(&self) -> Result<bool, UserError> {
-        // A command that comes in between leaves another revision, so its work is looked at with the next call.
+        // A concurrent command writes a new revision, so the next call picks up its changes.
         let revision = self.0.folder.revision()?;
         let mut seen = self.0.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if *seen == revision {
@@ -154,44 +156,42 @@ impl Credentials {
         Ok(())
     }
 
-    /// The certificate of the fleet's authority, DER, by which fleets are told apart.
+    /// Returns the authority's certificate in DER, which identifies the fleet.
     pub fn fleet(&self) -> Vec<u8> {
         self.own().fleet.to_vec()
     }
 
-    /// The node's number.
     pub fn node(&self) -> u64 {
         self.own().about.node
     }
 
-    /// What its operator calls it.
     pub fn name(&self) -> String {
         self.own().about.name.clone()
     }
 
-    /// Its certificate, DER.
+    /// Returns this node's certificate in DER.
     pub(crate) fn certificate(&self) -> Vec<u8> {
         self.own().certificate.to_vec()
     }
 
-    /// When its certificate ends.
     pub(crate) fn ends(&self) -> Timestamp {
         self.own().about.ends
     }
 
-    /// How long a link may last that is made now with a node that shows this certificate: until one of the two ends.
+    /// Returns the maximum lifetime of a new link to the holder of `shown`: the time until either node's certificate
+    /// expires.
     pub(crate) fn time_with(&self, shown: &Enrolled) -> Duration {
         let ends = shown.ends.min(self.ends());
         Duration::from_millis(ends.0.saturating_sub(self.0.clock.now().0))
     }
 
-    /// How links are accepted, and nodes that join. These alone show no certificate; [`Credentials::identify`] refuses
-    /// everything else without one.
+    /// Returns the TLS configuration for accepting links and joins. Only joining nodes may omit their certificate;
+    /// [`Credentials::identify`] rejects any other connection without one.
     pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.own().server)
     }
 
-    /// How another node is reached.
+    /// Returns the TLS configuration for dialling a link of the given class.
     pub(crate) fn client_config(&self, class: Class) -> Arc<ClientConfig> {
         let own = self.own();
         Arc::clone(match class {
@@ -200,8 +200,7 @@ impl Credentials {
         })
     }
 
-    /// Who is behind a link, by the certificates that were shown in its handshake. Refuses nodes that were revoked,
-    /// and certificates that were replaced.
+    /// Identifies a peer by the certificates from its handshake. Rejects revoked nodes and superseded certificates.
     pub(crate) fn identify(&self, certificates: &[CertificateDer<'_>]) -> Result<Enrolled, String> {
         let shown = certificates
             .first()
@@ -213,8 +212,8 @@ impl Credentials {
         Ok(about)
     }
 
-    /// Every node that was taken in, as far as this one knows, by its newest certificate and as it is seen without links. Nodes
-    /// that were revoked are among them.
+    /// Lists every node known to have joined, including revoked ones. Each entry is built from the node's newest
+    /// certificate and has no link status.
     pub fn nodes(&self) -> Vec<FleetNode> {
         let me = self.node();
         let records = self.records().clone();
@@ -247,7 +246,7 @@ impl Credentials {
         in_order(records.nodes().into_iter().map(row).collect())
     }
 
-    /// Revokes a node for good, as its operator says it on the node with the authority. It is durable when this returns.
+    /// Permanently revokes a node. Works only on the authority node. The revocation is durable when this returns.
     pub fn revoke_node(&self, node: u64) -> Result<(), UserError> {
         let authority = self.demand_authority()?;
         if node == self.node() {
@@ -259,7 +258,7 @@ impl Credentials {
             records.revoke(revocation);
             Ok(())
         })?;
-        // Two commands at once would replace each other's draft of the file.
+        // Without the lock, concurrent commands would overwrite each other's temporary file.
         let _lock = self.lock()?;
         self.0.folder.revise()
     }
@@ -269,22 +268,21 @@ impl Credentials {
         (self.own().fleet_key, self.records().clone())
     }
 
-    /// All revocations.
     pub(crate) fn revocations(&self) -> Vec<Revocation> {
         self.records().revocations.clone()
     }
 
-    /// Whether a node was revoked.
     pub fn is_revoked(&self, node: u64) -> bool {
         self.records().is_revoked(node)
     }
 
-    /// The members as they were last kept.
+    /// Returns the members as they were last saved.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.records().members.clone()
     }
 
-    /// Keeps the members for the next start, with all that other nodes have told. Blocks on the disk.
+    /// Saves the members for the next start, along with the certificates and revocations learned from other nodes.
+    /// Blocks on disk I/O.
     pub(crate) fn keep_members(&self, members: Vec<Member>) {
         let written = self.change(|records| {
             records.members = members;
@@ -295,13 +293,13 @@ impl Credentials {
         }
     }
 
-    /// The fleet's authority, on the one node that has its key.
+    /// Returns the certificate authority if this node holds its key.
     pub(crate) fn authority(&self) -> Option<Authority> {
         self.own().authority.clone()
     }
 
-    /// Makes a token with which one node can join until `ends`, and answers its text. `returning` is a member that has lost
-    /// its key, and may come back with another one.
+    /// Creates a token with which one node can join until `ends`, and returns its text. `returning` names a member that
+    /// has lost its key and may rejoin with a new one.
     pub fn create_token(
         &self,
         ends: Timestamp,
@@ -324,15 +322,16 @@ impl Credentials {
             .create(&self.own().fleet, self.0.clock.now(), ends, returning, rights)
     }
 
-    /// Whether it is time to ask for a new certificate: also where a clock that was ahead has made one that does not hold yet.
+    /// Returns whether the certificate should be renewed: it expires soon, or it is not yet valid because it was issued
+    /// by a clock that was ahead.
     pub(crate) fn is_renewal_due(&self) -> bool {
         let own = self.own();
         let now = self.0.clock.now();
         now < own.about.begins || own.about.ends.0.saturating_sub(now.0) < RENEWAL_MS
     }
 
-    /// A new certificate for the node that has shown this one, and for its key. Only the node with the authority has one to
-    /// give, also to itself.
+    /// Issues a new certificate for the same node and key as `certificate`. Works only on the authority node, which
+    /// also renews its own this way.
     pub(crate) fn reissue(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
         let authority = self.demand_authority().map_err(|problem| problem.message)?;
         let known = self.own().fleet_key.read(certificate);
@@ -351,7 +350,7 @@ impl Credentials {
         Ok(authority.issue(&subject, self.0.clock.now()))
     }
 
-    /// Takes a new certificate into use. Blocks on the disk.
+    /// Installs a renewed certificate. Blocks on disk I/O.
     pub(crate) fn renew(&self, certificate: &[u8]) -> Result<(), String> {
         let own = self.own();
         let read = own.fleet_key.read(certificate);
@@ -368,7 +367,7 @@ impl Credentials {
         let renewed = self.lock().and_then(|_lock| {
             let folder = &self.0.folder;
             let kept = certificate_in(folder, NODE_CERTIFICATE).ok().flatten();
-            // One with which the node has joined again meanwhile has taken the place of both.
+            // If the node has rejoined in the meantime, that certificate supersedes both the old and the renewed one.
             if kept.is_none_or(|kept| kept == own.certificate) {
                 folder.write(NODE_CERTIFICATE, pem_of(certificate).as_bytes())?;
             }
@@ -377,7 +376,6 @@ impl Credentials {
         renewed.map_err(|problem| problem.message)
     }
 
-    /// The tokens with which nodes join.
     pub(crate) fn tokens(&self) -> Tokens<'_> {
         Tokens(&self.0.folder)
     }
@@ -390,8 +388,8 @@ impl Credentials {
         })
     }
 
-    /// Changes what is known, in memory and on the disk, beside commands and other nodes that do the same. Where the change is
-    /// refused or the disk does not take it, nothing has changed.
+    /// Updates the records in memory and on disk, merging concurrent updates from commands and other nodes. If `change`
+    /// or the write fails, nothing changes.
     pub(crate) fn change<T>(
         &self,
         change: impl FnOnce(&mut Records) -> Result<T, UserError>,
@@ -402,13 +400,13 @@ impl Credentials {
         let answer = change(&mut records)?;
         records.write(&self.0.folder)?;
         let mut known = self.records();
-        // Others may have told something meanwhile.
+        // Other nodes may have sent updates in the meantime.
         records.absorb(&known);
         *known = records;
         Ok(answer)
     }
 
-    /// Keeps others from changing the folder until the answer is dropped. Refused where it holds another fleet by now.
+    /// Locks the directory until the returned file is dropped. Fails if the directory now belongs to another fleet.
     fn lock(&self) -> Result<File, UserError> {
         let folder = &self.0.folder;
         let lock = folder.lock()?;
@@ -428,7 +426,7 @@ impl Credentials {
 }
 
 impl fmt::Debug for Credentials {
-    /// Shows no key.
+    /// Omits the keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credentials({:016x})", self.node())
     }
@@ -440,7 +438,7 @@ impl Signatures for Credentials {
     }
 
     fn is_signed(&self, by: (u64, Timestamp), bytes: &[u8], signature: &[u8; 64]) -> bool {
-        // A node that has lost its key once has two.
+        // A node that has replaced a lost key has more than one.
         let keys: BTreeSet<[u8; 32]> = {
             let records = self.records();
             records.in_force(by).map(|one| one.key).collect()
@@ -470,7 +468,7 @@ impl Certificates for Credentials {
         Ok(about)
     }
 
-    /// Does not wait for the disk.
+    /// Updates only the records in memory.
     fn revoke(&self, revocation: &Revocation) -> Result<(), String> {
         if !revocation.is_of(self.own().fleet_key) {
             return Err("the revocation is not signed by the fleet's authority".to_owned());
@@ -525,12 +523,12 @@ impl Own {
         }))
     }
 
-    /// What is known of the fleet, with the certificates of this node and of the members.
+    /// Loads the fleet's records, and adds the certificates of this node and of the members.
     fn records(&self, folder: &Folder) -> Result<Records, UserError> {
         let mut records = Records::read(folder)?;
         records.learn(self.about.clone());
         for member in records.members.clone() {
-            // One that cannot be read is of no use, and its node shows another one.
+            // An invalid certificate is skipped; its node will present another one.
             if let Ok(about) = self.fleet_key.read(&member.certificate) {
                 records.learn(about);
             }
@@ -539,7 +537,8 @@ impl Own {
     }
 }
 
-/// Writes what makes a node a member: the authority's certificate, its own, and what it knows of the others.
+/// Writes the files that make a node a member: the authority's certificate, the fleet's records and the node's
+/// certificate.
 pub(crate) fn install(
     folder: &Folder,
     [fleet, certificate]: [&[u8]; 2],
@@ -551,7 +550,7 @@ pub(crate) fn install(
     folder.revise()
 }
 
-/// The key in a file. Where there is none, a new one is put there.
+/// Loads the key from a file, or generates and saves one if the file does not exist.
 pub(crate) fn kept_key(folder: &Folder, name: &str) -> Result<KeyPair, UserError> {
     if let Some(key) = key_in(folder, name)? {
         return Ok(key);
@@ -566,12 +565,11 @@ fn key_in(folder: &Folder, name: &str) -> Result<Option<KeyPair>, UserError> {
         return Ok(None);
     };
     let key = KeyPair::from_pkcs8_pem_and_sign_algo(&text, &PKCS_ED25519);
-    // What is wrong with it is not told: that could be a part of it.
+    // Omit the parse error, which could contain part of the key.
     key.map(Some)
         .map_err(|_| folder.invalid(name, "it contains no Ed25519 key"))
 }
 
-/// The certificate in a file.
 pub(crate) fn certificate_in(
     folder: &Folder,
     name: &str,

@@ -1,8 +1,8 @@
-//! The folder `fleet` of a data directory: files that commands and a daemon write beside each other.
+//! The `fleet` folder of a data directory, which CLI commands and a daemon write concurrently.
 //!
-//! A file is replaced whole, so a reader needs no lock; what is read, changed and written again is, under one. A command
-//! leaves a new random number in the file `revision` behind its work, by which a running daemon notices it. To tell the
-//! daemon over its socket was rejected: commands must work without one, and keys would pass through it.
+//! Files are replaced atomically, so readers need no lock; a read-modify-write takes one. After its changes, a command
+//! writes a new random number to the file `revision`, which a running daemon polls. The daemon's socket is not used for
+//! this, because commands must work without a daemon, and keys would pass through it.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
@@ -22,42 +22,39 @@ use crate::authority::random;
 /// The name of the folder within a data directory.
 pub const FOLDER: &str = "fleet";
 
-/// The certificate of the fleet's authority.
 pub(crate) const AUTHORITY_CERTIFICATE: &str = "authority.pem";
-/// The key of the authority, on the one node that keeps it.
+/// The authority's private key. Only the authority node has this file.
 pub(crate) const AUTHORITY_KEY: &str = "authority.key";
-/// The certificate of this node. It is written last, so a node belongs to a fleet where it is there.
+/// This node's certificate. It is written last, so its presence means that the node belongs to a fleet.
 pub(crate) const NODE_CERTIFICATE: &str = "node.pem";
-/// The key of this node.
+/// This node's private key.
 pub(crate) const NODE_KEY: &str = "node.key";
 
 /// An empty file that marks the folder of a cluster's node.
 pub(crate) const CLUSTER: &str = "cluster";
 
-/// Where the node takes links, as a command was told.
+/// The listen address that was given to a command.
 const LISTEN: &str = "listen";
 const LOCK: &str = "lock";
 const REVISION: &str = "revision";
 
-/// Most bytes of a file.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// The folder. What it does blocks on the disk.
+/// The fleet directory. Its operations block on disk I/O.
 #[derive(Debug, Clone)]
 pub(crate) struct Folder(PathBuf);
 
 impl Folder {
-    /// The folder at this path, which need not be there yet.
+    /// The directory need not exist yet.
     pub(crate) fn new(path: &Path) -> Self {
         Self(path.to_owned())
     }
 
-    /// Where a file of it lies.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Makes it, and a folder within it, for their owner alone.
+    /// Creates the directory and its subdirectory `within`, accessible only to their owner.
     pub(crate) fn create(&self, within: &str) -> Result<(), UserError> {
         let path = self.path(within);
         let lasting = create_private(&self.0)
@@ -66,7 +63,7 @@ impl Folder {
         lasting.map_err(|error| not_written(&path, &error))
     }
 
-    /// Keeps others from changing the folder until the answer is dropped.
+    /// Takes the directory's write lock until the returned file is dropped.
     pub(crate) fn lock(&self) -> Result<File, UserError> {
         let path = self.path(LOCK);
         let file = match private().create_new(true).open(&path) {
@@ -78,7 +75,7 @@ impl Folder {
         locked.map_err(|error| not_written(&path, &error))
     }
 
-    /// What a file holds; nothing where it is not there.
+    /// Reads a file, or returns `None` if it does not exist.
     pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, UserError> {
         let path = self.path(name);
         match bytes_of(&path) {
@@ -111,7 +108,7 @@ impl Folder {
             .map_err(|_| self.invalid(name, "it contains no key"))
     }
 
-    /// Replaces a file whole. It holds what was written, durably, when this returns.
+    /// Replaces a file atomically. The contents are durable when this returns.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), UserError> {
         let path = self.path(name);
         let draft = self.path(&format!("{name}.new"));
@@ -119,7 +116,7 @@ impl Folder {
         written.map_err(|error| not_written(&path, &error))
     }
 
-    /// What [`Folder::write_record`] has written; nothing where the file is not there.
+    /// Reads a file written by [`Folder::write_record`], or returns `None` if it does not exist.
     pub(crate) fn read_record<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, UserError> {
         let Some(bytes) = self.read(name)? else {
             return Ok(None);
@@ -128,48 +125,49 @@ impl Folder {
         record.map(Some).map_err(|error| self.invalid(name, error))
     }
 
-    /// Replaces a file as [`Folder::write`] does. Fields stand with their names, so that an older program that takes the folder
-    /// over passes over those that it does not know.
+    /// Like [`Folder::write`], but serializes a record. Fields are encoded by name, so that an older version can skip
+    /// unknown ones.
     pub(crate) fn write_record(&self, name: &str, record: &impl Serialize) -> Result<(), UserError> {
         let bytes = rmp_serde::to_vec_named(record).expect("writing plain data to memory cannot fail");
         self.write(name, &bytes)
     }
 
-    /// Another value after each command that has changed the folder.
+    /// Returns a value that changes whenever a command modifies the directory.
     pub(crate) fn revision(&self) -> Result<Option<Vec<u8>>, UserError> {
         self.read(REVISION)
     }
 
-    /// Has a running daemon read the folder anew.
+    /// Writes a new revision, which makes a running daemon reload the directory.
     pub(crate) fn revise(&self) -> Result<(), UserError> {
         self.write(REVISION, &random::<16>())
     }
 
-    /// Says what is wrong with a file.
+    /// Builds the error for an invalid file.
     pub(crate) fn invalid(&self, name: &str, what: impl std::fmt::Display) -> UserError {
         let path = self.path(name);
         UserError::new(&codes::FLEET_INVALID, format!("`{}`: {what}", path.display()))
     }
 }
 
-/// Whether the folder has a node's key but no certificate: a join has not completed, or the certificate was lost. Blocks on the disk.
+/// Returns whether the folder has a node's key but no certificate, because a join has not completed or the certificate
+/// was lost. Blocks on disk I/O.
 pub fn lacks_certificate(folder: &Path) -> bool {
     folder.join(NODE_KEY).exists() && !folder.join(NODE_CERTIFICATE).exists()
 }
 
-/// Returns whether the folder's certificate was issued from a cluster's database. Blocks on the disk.
+/// Returns whether the folder's certificate was issued from a cluster's database. Blocks on disk I/O.
 pub fn is_of_cluster(folder: &Path) -> bool {
     folder.join(CLUSTER).exists()
 }
 
-/// Keeps in the folder of a fleet where the node is to take links. A daemon that runs looks at it when the node joins.
+/// Saves the address on which the node listens for links. A running daemon reads it when the node joins.
 pub fn keep_listen(folder: &Path, address: &str) -> Result<(), UserError> {
     let folder = Folder::new(folder);
     folder.create("")?;
     folder.write(LISTEN, address.as_bytes())
 }
 
-/// Where the node is to take links, if a command was told.
+/// Returns the listen address that a command has saved, if any.
 pub fn kept_listen(folder: &Path) -> Result<Option<String>, UserError> {
     let folder = Folder::new(folder);
     let Some(bytes) = folder.read(LISTEN)? else {
@@ -199,7 +197,7 @@ fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Options for a file that only its owner may read.
+/// Returns the options for writing a file that only its owner may access.
 fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).mode(0o600);
@@ -207,7 +205,7 @@ fn private() -> OpenOptions {
 }
 
 fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // One that was left behind may have another mode.
+    // A leftover file may have a different mode.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -218,12 +216,12 @@ fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Makes a folder that only its owner may enter, and those above it.
+/// Creates a directory and its parents, accessible only to their owner.
 fn create_private(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    // Without a slash at its end, behind which a link would be followed.
+    // Strip any trailing slash, which would cause a symlink to be followed.
     let path = path.components().as_path();
     let above = folder_of(path);
     DirBuilder::new().recursive(true).mode(0o700).create(above)?;
@@ -238,8 +236,8 @@ fn create_private(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives what the superuser has just made to the owner of the folder above it: a daemon has a user of its own, and could not read what
-/// `sudo anthill node` leaves for it.
+/// Transfers a file that root has just created to the owner of its parent directory. A daemon runs as its own user, and
+/// could not otherwise read what `sudo anthill node` writes.
 fn hand_over(made: &File, path: &Path) -> io::Result<()> {
     let folder = File::open(folder_of(path))?;
     let above = folder.metadata()?;
@@ -247,7 +245,8 @@ fn hand_over(made: &File, path: &Path) -> io::Result<()> {
     if own.st_uid != 0 || above.uid() == 0 {
         return Ok(());
     }
-    // That user could have had the path lead elsewhere while it was made, so it has to lie in the very folder that is theirs.
+    // That user could have redirected the path while the file was created, so check that the file really is in their
+    // directory.
     let there = statat(
         &folder,
         path.file_name().unwrap_or_default(),
@@ -269,7 +268,7 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
     sync_folder_of(to)
 }
 
-/// Makes the name of a file durable.
+/// Syncs the parent directory, which makes the file's name durable.
 fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(folder_of(path))?.sync_all()
 }

@@ -1,12 +1,12 @@
-//! Frames: what goes over a link, one after the other.
+//! The wire format of link frames.
 //!
-//! The length of the body (4 bytes), its kind (1), the number of the question that it belongs to (8), all in network order,
-//! and the body: `MessagePack`, or bytes alone. The length is checked before anything is allocated. The number stands outside
-//! of the body, so that what a newer program asks is refused at once, although it cannot be read here; rejected was to put it
-//! into each body, with which the asking node would wait until its deadline.
+//! A frame consists of the body's length (4 bytes), its kind (1) and its request number (8), all in network byte order,
+//! followed by the body: `MessagePack` or raw bytes. The length is checked before anything is allocated. The request
+//! number is in the header so that an undecodable request from a newer version can be rejected at once. If it were in
+//! the body, the requester would wait until its deadline.
 //!
-//! Fields travel with their names: a program passes over those that it does not know, and an array with one element more it
-//! could not read at all. Nodes of the first release send arrays, which are read as well.
+//! Fields are encoded by name, because a reader can skip unknown fields but cannot decode an array with an extra
+//! element. Nodes of the first release send arrays, which are also accepted.
 
 use std::io;
 
@@ -17,19 +17,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::{Class, Member, Revocation};
 
-/// Most bytes of a body on a link for control: 64 members, and 50,000 tenants of the node that says hello.
+/// Maximum body size on a control link. It fits a hello with 64 members and 50,000 tenants of the sender.
 pub(crate) const CONTROL_BYTES_MAX: usize = 1024 * 1024;
 
-/// Most bytes of a body on a link for facts, as the port `Transport` has it.
+/// Maximum body size on a facts link, as the `Transport` port specifies.
 pub(crate) const FACTS_BYTES_MAX: usize = 256 * 1024;
 
-/// Most characters that are kept of what another node says is wrong.
+/// Length to which error messages from other nodes are truncated.
 pub(crate) const PROBLEM_CHARS_MAX: usize = 300;
 
-/// Bytes before the body.
 const HEAD_BYTES: usize = 13;
 
-/// Bytes that are allocated for a body before it comes; more as it does.
+/// Initial capacity of a body's buffer, which grows as data arrives.
 const FIRST_BYTES: usize = 16 * 1024;
 
 const HELLO: u8 = 1;
@@ -45,84 +44,74 @@ const END: u8 = 10;
 const PROVIDERS: u8 = 11;
 const RELAY: u8 = 12;
 
-/// What a node says of the fleet: everything where a link begins, and later what is new. Only its own entry has a card that counts.
+/// A node's view of the fleet: complete when a link opens, and incremental afterwards. Only the card in the sender's
+/// own entry is trusted.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Hello {
-    /// Nodes of the fleet.
     pub members: Vec<Member>,
-    /// Nodes that belong to it no longer.
     pub revocations: Vec<Revocation>,
 }
 
-/// A frame.
+/// A message on a link between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
-    /// What is known of the fleet.
     Hello(Hello),
-    /// Asks for a sign of life; its number is the sender's own.
+    /// A heartbeat, with a number that the sender chooses.
     Ping(u64),
-    /// The answer, with the same number.
+    /// The reply to a ping, with the same number.
     Pong(u64),
-    /// A question to the node.
     Question {
-        /// Repeated by the answer.
+        /// Echoed in the response.
         number: u64,
-        /// How long the asking node waits, in milliseconds.
+        /// The time for which the requester waits for the response.
         within_ms: u64,
-        /// The question.
         question: PeerQuestion,
     },
-    /// The answer to a question.
     Answer {
-        /// The number of the question.
+        /// The number of the request.
         number: u64,
-        /// The answer.
         answer: PeerAnswer,
     },
-    /// There is no answer.
+    /// An error response.
     Nack {
-        /// The number of the question, or of another frame that cannot be read.
+        /// The number of the request, or of a frame that could not be decoded.
         number: u64,
-        /// Why, in words.
         problem: String,
     },
-    /// A message of the exchange of facts.
+    /// A gossip message.
     Facts(Vec<u8>),
-    /// Asks the node that keeps the authority for a new certificate.
+    /// A request to the authority node for a new certificate.
     Renewal {
-        /// Repeated by the answer.
+        /// Echoed in the response.
         number: u64,
-        /// The one in use.
+        /// The certificate currently in use.
         certificate: Vec<u8>,
     },
-    /// The new certificate.
+    /// The response to a renewal request.
     Certificate {
-        /// The number of the frame that has asked for it.
+        /// The number of the request.
         number: u64,
-        /// The certificate.
         certificate: Vec<u8>,
     },
-    /// The sender ends the link, and says why.
+    /// Closes the link, with the reason.
     End(String),
-    /// What the sender finds of providers now, at most [`ProviderNews::MODELS_MAX`].
+    /// The sender's current observations of model providers, at most [`ProviderNews::MODELS_MAX`].
     Providers(Vec<ProviderNews>),
     /// A message between the nodes of a cluster.
     Relay(Vec<u8>),
 }
 
-/// A frame that has come.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Received {
-    /// The number of its head.
+    /// The request number from the header.
     pub(crate) number: u64,
-    /// What it says, or why it cannot be read.
+    /// The decoded frame, or the decoding error.
     pub(crate) frame: Result<Frame, String>,
-    /// Its length on the link.
+    /// The frame's size on the wire.
     pub(crate) bytes: usize,
 }
 
 impl Frame {
-    /// Its bytes on a link.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; HEAD_BYTES];
         let (kind, number) = match self {
@@ -155,7 +144,7 @@ impl Frame {
             Self::End(why) => (append(&mut bytes, END, why), 0),
             Self::Providers(news) => (append(&mut bytes, PROVIDERS, news), 0),
         };
-        // A longer one is refused before it is sent.
+        // An oversized frame is rejected before it is sent.
         let length = u32::try_from(bytes.len() - HEAD_BYTES).unwrap_or(u32::MAX);
         bytes[..4].copy_from_slice(&length.to_be_bytes());
         bytes[4] = kind;
@@ -216,13 +205,12 @@ fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     rmp_serde::from_slice(body).map_err(|error| format!("invalid frame body: {error}"))
 }
 
-/// What another node says, fit for a log and a terminal.
+/// Strips control characters from a peer's text and truncates it, so that it is safe for logs and terminals.
 fn in_one_line(text: &str) -> String {
     let plain = text.chars().filter(|letter| !letter.is_control());
     plain.take(PROBLEM_CHARS_MAX).collect()
 }
 
-/// Most bytes of a body on a link of this class.
 const fn body_bytes_max(class: Class) -> usize {
     match class {
         Class::Control => CONTROL_BYTES_MAX,
@@ -230,12 +218,12 @@ const fn body_bytes_max(class: Class) -> usize {
     }
 }
 
-/// Whether a link of this class takes a frame of this length.
+/// Returns whether a link of this class allows a frame of this size, including the header.
 pub(crate) const fn fits(class: Class, bytes: usize) -> bool {
     bytes <= HEAD_BYTES + body_bytes_max(class)
 }
 
-/// Reads the next frame of a link. An error ends the link: what follows cannot be told apart any more.
+/// Reads the next frame. After an error the link must be closed, because the frame boundaries are lost.
 pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin), class: Class) -> io::Result<Received> {
     let length = reader.read_u32().await?;
     let kind = reader.read_u8().await?;

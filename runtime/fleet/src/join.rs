@@ -1,10 +1,10 @@
-//! Joining: a node without a certificate gets one from the node that keeps the authority.
+//! The join protocol, by which a new node obtains its certificate from the authority node.
 //!
-//! The keeper sends random bytes. The node answers with a token, its number and its public key, and signs all of it with
-//! those bytes, so that it can be given a certificate for no key but its own. A request for a certificate as the web has it
-//! (PKCS #10) was rejected: the keeper would believe nothing in it but the key.
+//! The authority node sends a nonce. The joining node replies with a token, its number and its public key, and signs
+//! them together with the nonce, so it can obtain a certificate only for its own key. A certificate signing request
+//! (PKCS #10) is not used, because the authority would trust nothing in it but the key.
 //!
-//! A number stays with its key. Else each new node could take the place of another one, and sign in its name.
+//! A node number stays tied to its key. Otherwise any new node could impersonate another one and sign in its name.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -36,41 +36,40 @@ use crate::revocation::for_good;
 use crate::tls::{self, JOIN, Trust, explain};
 use crate::tokens::{Kept, Token, refused};
 
-/// Most bytes of what a node says that is to join.
 const REQUEST_BYTES_MAX: usize = 4 * 1024;
 
-/// Most bytes of what it is answered: a certificate, and the members.
+/// Maximum size of the response, which holds a certificate and the members.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
-/// How long joining may take.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How far apart the clocks of two nodes may be, in milliseconds: certificates begin an hour earlier than they are made.
+/// Maximum clock skew between the two nodes. Certificates are backdated by an hour.
 const CLOCKS_APART_MS_MAX: u64 = 10 * 60 * 1000;
 
-/// How much later a certificate begins that takes the place of one for another key, other tenants or other groups, in
-/// milliseconds: the newest one counts, and the old one may have been renewed at the same moment.
+/// Offset added to the issue time of a certificate that supersedes one with a different key, tenants or groups. The
+/// newest certificate wins, and the old one may have been renewed at the same moment.
 const REPLACES_LATER_MS: u64 = 60 * 1000;
 
-/// What a node signs to join, before the keeper's random bytes and its claim.
+/// Domain separator for join signatures. It precedes the nonce and the claim.
 const SIGNED_FOR: &[u8] = b"anthill fleet join 1";
 
-/// Random bytes of the keeper, so that no request can be used twice.
+/// Random bytes from the authority node, which prevent a request from being replayed.
 type Nonce = [u8; 32];
 
-/// What a node says of itself. Fields are only ever added at the end, with a default. It has no `Debug`, for its secret.
+/// The identity that a joining node claims. New fields must be appended, with a default. It does not implement `Debug`,
+/// because it holds a secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Claim {
-    /// Id and secret of its token.
+    /// The token's id and secret.
     token: (String, String),
     node: u64,
     name: String,
     key: [u8; 32],
-    /// What its clock says.
+    /// The current time on the joining node's clock.
     at: Timestamp,
 }
 
-/// A claim, encoded, with the signature of its key.
+/// An encoded claim, signed with the key that it contains.
 #[derive(Serialize, Deserialize)]
 struct Request {
     #[serde(with = "serde_bytes")]
@@ -79,12 +78,12 @@ struct Request {
     signature: [u8; 64],
 }
 
-/// What a node gets that was taken in.
+/// The response to a successful join request.
 #[derive(Debug, Serialize, Deserialize)]
 struct Admission {
     #[serde(with = "serde_bytes")]
     certificate: Vec<u8>,
-    /// The others, to be dialled.
+    /// The other members, which the new node dials.
     members: Vec<Member>,
 }
 
@@ -95,7 +94,7 @@ impl Request {
         Self { claim, signature }
     }
 
-    /// The claim, if it was made for these random bytes by the holder of its key.
+    /// Decodes the claim, and verifies that the holder of its key signed it with this nonce.
     fn read(&self, nonce: &Nonce) -> Result<Claim, UserError> {
         let unreadable = || refused("invalid join request");
         let claim: Claim = rmp_serde::from_slice(&self.claim).map_err(|_| unreadable())?;
@@ -110,7 +109,8 @@ fn signed(nonce: &Nonce, claim: &[u8]) -> Vec<u8> {
     [SIGNED_FOR, nonce, claim].concat()
 }
 
-/// Takes in one node over a connection of [`JOIN`], or refuses it, and answers why; the operators of both are told the same.
+/// Serves one join request on a [`JOIN`] connection. If it is rejected, returns the reason, which the joining node also
+/// receives.
 pub(crate) async fn serve_join<S>(
     credentials: Credentials,
     mut stream: S,
@@ -138,7 +138,7 @@ where
     let nonce: Nonce = random();
     send(stream, &nonce).await?;
     let request: Request = receive(stream, REQUEST_BYTES_MAX).await?;
-    // Files are read and written there.
+    // `admit` does blocking file I/O.
     let deciding = tokio::task::spawn_blocking(move || admit(&credentials, &request, &nonce, clock.now()));
     let decided = deciding.await.map_err(in_words)?;
     match decided {
@@ -147,7 +147,7 @@ where
             Ok(about)
         }
         Err(problem) => {
-            // What is wrong here, such as a full disk, is for the operator of this node.
+            // The details of a local failure, such as a full disk, are only for this node's operator.
             let told = if problem.code == &codes::JOIN_REFUSED {
                 problem.message.clone()
             } else {
@@ -160,7 +160,7 @@ where
     }
 }
 
-/// Decides on a request, uses its token up, and makes the certificate.
+/// Validates a request, consumes its token and issues the certificate.
 fn admit(
     credentials: &Credentials,
     request: &Request,
@@ -179,7 +179,7 @@ fn admit(
     let tokens = credentials.tokens();
     let holder = (claim.node, claim.key);
     let (id, secret) = &claim.token;
-    // Strangers come this far. What follows is for those with a token: it keeps others from the folder, and reads all records.
+    // Anyone can get this far. Require a token before locking the directory and reading all records.
     tokens.find(id, secret, holder, now)?;
     credentials.change(|records| {
         let token = tokens.find(id, secret, holder, now)?;
@@ -210,7 +210,8 @@ fn admit(
     })
 }
 
-/// For whom a node may work that joins, and their groups: as its token says, else as it has been, else for all tenants.
+/// Returns the tenants and groups of a joining node: the token's if it lists tenants, or else the node's previous ones,
+/// or else all tenants.
 fn allowed(known: Option<&Enrolled>, token: &Kept) -> (Option<BTreeSet<TenantId>>, BTreeSet<u32>) {
     if token.tenants.is_empty() {
         let known = known.map(|known| (known.tenants.clone(), known.groups.clone()));
@@ -219,7 +220,8 @@ fn allowed(known: Option<&Enrolled>, token: &Kept) -> (Option<BTreeSet<TenantId>
     (Some(token.tenants.clone()), token.groups.clone())
 }
 
-/// Refuses a node that can have no place in the fleet. `returning` is the one that may come back with another key.
+/// Checks the claimed name and number, and the fleet's size limit. `returning` is the node that may rejoin with a
+/// different key.
 fn demand_place(records: &Records, claim: &Claim, returning: Option<u64>) -> Result<(), UserError> {
     let node = claim.node;
     if !is_name(&claim.name) || node == 0 {
@@ -259,15 +261,15 @@ fn demand_place(records: &Records, claim: &Claim, returning: Option<u64>) -> Res
     Ok(())
 }
 
-/// Where a new node finds the others. For whom they work, they say themselves.
+/// Returns the members that a new node should dial. Each reports its own tenants once connected.
 fn members_for(records: &Records, node: u64) -> Vec<Member> {
     let members = records.members.iter();
     let others = members.filter(|one| one.card.node != node && !records.is_revoked(one.card.node));
     others.cloned().collect()
 }
 
-/// Has the node with this number and name join the fleet whose keeper listens at an address. A node that belongs to that fleet
-/// already gets a new certificate for its key.
+/// Joins the fleet whose authority node listens at `address`, under the given number and name. A node that is already a
+/// member gets a new certificate for its key.
 pub async fn join(
     folder: &Path,
     address: &str,
@@ -290,7 +292,7 @@ pub async fn join(
         );
         return Err(UserError::new(&codes::USAGE, message));
     }
-    // Kept before the keeper knows it: a node that is interrupted here comes back with the same one.
+    // Save the key before the authority sees it, so that an interrupted join is retried with the same one.
     let key = kept_key(&place, NODE_KEY)?;
     let claim = Claim {
         token: (token.id, token.secret),
@@ -315,14 +317,13 @@ pub async fn join(
     Credentials::installed(folder, clock)
 }
 
-/// What a node has got that has joined.
+/// The result of a successful join.
 struct Joined {
-    /// The certificate of the authority.
     fleet: Vec<u8>,
     admission: Admission,
 }
 
-/// Asks the keeper at an address to take this node in.
+/// Sends a join request to the authority node at `address`.
 async fn ask(
     address: &str,
     pin: &str,
@@ -335,7 +336,7 @@ async fn ask(
     admitted.map_err(|reason| refused(format!("{address}: {reason}")))
 }
 
-/// Connects with the keeper at an address.
+/// Opens a TLS connection to the authority node, pinned to the given certificate fingerprint.
 async fn reach(address: &str, pin: &str, clock: Arc<dyn Clock>) -> Result<TlsStream<TcpStream>, UserError> {
     let stream = TcpStream::connect(address).await;
     let stream = stream.map_err(|error| away(address, format!("cannot connect: {error}")))?;
@@ -351,7 +352,7 @@ async fn reach(address: &str, pin: &str, clock: Arc<dyn Clock>) -> Result<TlsStr
     })
 }
 
-/// Shows the keeper what this node has, and looks at what it answers.
+/// Sends the signed claim and validates the authority node's response.
 async fn be_admitted(
     stream: &mut TlsStream<TcpStream>,
     address: &str,
@@ -373,7 +374,7 @@ async fn be_admitted(
     }
     let keeper = authority.read(&shown[0]).map_err(in_words)?;
     admission.members.retain(|member| member.card.node != keeper.node);
-    // What it says of itself may lead nowhere from here; this address has led to it.
+    // The address that it advertises may be unreachable from here, whereas this one has just worked.
     admission.members.push(Member {
         card: PeerCard {
             node: keeper.node,
@@ -390,7 +391,7 @@ async fn be_admitted(
     Ok(Joined { fleet, admission })
 }
 
-/// No node of a fleet answers at an address, for this reason.
+/// Builds the error for an address at which no fleet node responds.
 fn away(address: &str, reason: impl Display) -> UserError {
     UserError::new(&codes::FLEET_AWAY, format!("{address}: {reason}"))
 }
@@ -399,12 +400,12 @@ fn in_words(error: impl Display) -> String {
     error.to_string()
 }
 
-/// Encodes a message as the frames of links are: with the names of its fields, so that both ends may know other ones.
+/// Encodes a message with named fields, like link frames, so that the two nodes may know different fields.
 fn encode(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec_named(value).expect("writing plain data to memory cannot fail")
 }
 
-/// Sends a message behind its length.
+/// Sends a length-prefixed message.
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> Result<(), String> {
     let bytes = encode(message);
     let length = u32::try_from(bytes.len()).map_err(in_words)?;
@@ -416,7 +417,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) 
     sending.await.map_err(|error| explain(&error))
 }
 
-/// Receives a message. Its length is looked at before room is made for it.
+/// Receives a length-prefixed message. The length is checked before anything is allocated.
 async fn receive<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,

@@ -1,10 +1,11 @@
-//! The links between the nodes of a fleet: certificates, membership and framing. It knows nothing of facts, jobs or HTTP. For job
-//! ownership in a `PostgreSQL` cluster, see `postgres` and `daemon`.
+//! The network layer of a fleet: certificates, membership, links and framing. It is independent of facts, jobs and
+//! HTTP. For job ownership in a `PostgreSQL` cluster, see `postgres` and `daemon`.
 //!
-//! One node holds the fleet's certificate authority, and a node is identified by its certificate. A shared secret could not be taken from
-//! a node that leaves. In a cluster the authority is in the database: see [`Roster`].
+//! One node holds the fleet's certificate authority, and each node is identified by its certificate. A shared secret is
+//! not used, because it could not be revoked when a node leaves. In a cluster the authority is stored in the database;
+//! see [`Roster`].
 //!
-//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
+//! This crate may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod authority;
 mod credentials;

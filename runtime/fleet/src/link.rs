@@ -1,7 +1,7 @@
-//! One connection to another node: frames that wait, frames that go, and frames that come.
+//! Frame I/O and the send queue of one connection to another node.
 //!
-//! What is sent waits in a queue with a bound in frames and bytes, and its sender is told at once where it is full, so a node
-//! that reads slowly costs the others nothing. Both directions run in one task: they end together, and nothing is left behind.
+//! The send queue is limited in frames and in bytes, and a send fails at once if it is full, so a slow reader does not
+//! affect other nodes. Both directions run in one task, so they end together and leak nothing.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use crate::frame::{self, Frame, Received};
 use crate::tls::explain;
 use crate::{Class, metrics};
 
-/// Most frames that wait for one connection.
+/// Maximum number of frames queued for one connection.
 const QUEUED_FRAMES_MAX: usize = 1024;
 
-/// Most bytes of them: room for two of the longest frames.
+/// Maximum number of bytes queued for one connection, enough for two of the largest frames.
 const QUEUED_BYTES_MAX: usize = 2 * (frame::CONTROL_BYTES_MAX + 64);
 
-/// How long a connection that is closed here still takes to send what waits.
+/// Time allowed for flushing the queue after the connection is closed locally.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
-/// The bytes of a frame, with their room in the queue until they are written.
+/// An encoded frame, with the permit that reserves its size in the queue until it is written.
 type Queued = (Vec<u8>, OwnedSemaphorePermit);
 
-/// Takes frames for a connection. Clones are the same queue.
+/// The sending half of a connection's queue. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct Outbox {
     class: Class,
@@ -35,21 +35,20 @@ pub(crate) struct Outbox {
     room: Arc<Semaphore>,
 }
 
-/// The connection's end of an outbox.
+/// The receiving half of an outbox, owned by the connection's task.
 pub(crate) struct Queue {
     class: Class,
     frames: mpsc::Receiver<Queued>,
-    /// Ends when the connection is to be closed.
+    /// Resolves when the connection should be closed.
     open: oneshot::Receiver<()>,
 }
 
-/// Keeps a connection open until it is dropped; what waits then is still sent.
+/// Keeps a connection open until it is dropped. Frames that are already queued are still sent.
 pub(crate) struct Open {
     _sender: oneshot::Sender<()>,
 }
 
 impl Outbox {
-    /// For a new connection.
     pub(crate) fn new(class: Class) -> (Self, Open, Queue) {
         let (frames, receiver) = mpsc::channel(QUEUED_FRAMES_MAX);
         let (sender, open) = oneshot::channel();
@@ -66,14 +65,13 @@ impl Outbox {
         (outbox, Open { _sender: sender }, queue)
     }
 
-    /// Whether half of the queue stays free with this many more bytes.
+    /// Returns whether half of the queue would remain free after adding `bytes`.
     pub(crate) fn can_spare(&self, bytes: usize) -> bool {
         self.frames.capacity() > QUEUED_FRAMES_MAX / 2
             && self.room.available_permits() > QUEUED_BYTES_MAX / 2 + bytes
     }
 
-    /// Sends a frame as soon as the connection has room. False where too much waits already, or the frame is too long: then it
-    /// is dropped.
+    /// Queues a frame. Drops it and returns false if the queue is full or the frame is too large.
     pub(crate) fn push(&self, frame: &Frame) -> bool {
         let bytes = frame.encode();
         let room = u32::try_from(bytes.len()).ok();
@@ -88,8 +86,8 @@ impl Outbox {
     }
 }
 
-/// Carries frames both ways until the connection breaks or is closed, and answers why it has ended. `receive` takes each frame
-/// that comes; an error of it ends the connection, and is the reason.
+/// Sends and receives frames until the connection fails or is closed, and returns the reason. `receive` handles each
+/// incoming frame; an error from it ends the connection and becomes the reason.
 pub(crate) async fn carry(
     stream: impl AsyncRead + AsyncWrite,
     queue: Queue,
@@ -104,7 +102,7 @@ pub(crate) async fn carry(
         written = &mut writing => return written.map_or_else(|error| explain(&error), |()| closed()),
         _ = queue.open => {}
     }
-    // Cut off where the other end does not read it.
+    // Give up on flushing if the peer does not read.
     let _ = time::timeout(CLOSE_TIME, writing).await;
     closed()
 }
@@ -133,7 +131,7 @@ async fn read_all(
     }
 }
 
-/// Writes what waits until there is no sender any more.
+/// Writes queued frames until all senders are dropped.
 async fn write_all(
     mut writer: impl AsyncWrite + Unpin,
     class: Class,

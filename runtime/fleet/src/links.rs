@@ -1,8 +1,8 @@
-//! Links: the connections of a node with the others of its fleet, and what goes over them.
+//! The I/O shell of a node's links: it accepts and dials connections, and routes their frames.
 //!
-//! What is decided is decided by [`Membership`], behind one lock; here connections are made, and what it asks for is done. The
-//! lock is held for moments, and never while the disk is at work. An actor for each link was rejected: a frame would pass a
-//! mailbox without a bound before it is known whether there is room for it.
+//! The [`Membership`] state machine makes the decisions, under one lock, and this module performs its actions. The lock
+//! is held briefly, and never during disk I/O. Links are not actors, because a frame would have to pass through an
+//! unbounded mailbox before it is known whether the link has capacity for it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -31,84 +31,79 @@ use crate::membership::{Action, Certificates, LinkId, Membership, MembershipArgu
 use crate::tls::{JOIN, explain, server_name};
 use crate::{Class, Credentials, Enrolled, Member, metrics};
 
-/// Most connections at once whose other end has shown no certificate yet. For a further one the oldest gives way: silent
-/// ones would else keep the fleet out.
+/// Maximum number of concurrent handshakes. Beyond it the oldest is aborted, or silent connections could lock the fleet
+/// out.
 const HANDSHAKES_MAX: usize = 256;
 
-/// Most questions to one node at once that have no answer yet.
+/// Maximum number of outstanding requests to one node.
 const QUESTIONS_MAX: usize = 256;
 
-/// Most questions of one node that are answered at once.
+/// Maximum number of one node's requests that are handled concurrently.
 const ANSWERS_MAX: usize = 32;
 
-/// Longest time that is spent on the answer to another node, however long that would wait.
+/// Maximum time spent handling another node's request, however long that node is willing to wait.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
 
-/// Longest time until a connection is encrypted and its other end known. Other tries do not wait for it.
+/// Maximum time to establish TLS and identify the peer. Other attempts do not wait for it.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(3);
 
-/// Wait after a connection could not be accepted: out of file descriptors, for example, the next try would fail as fast.
+/// Delay after a failed `accept`. Without it, an error such as running out of file descriptors would cause a busy loop.
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 
-/// How often time passes for the membership.
 const TICK_EVERY: Duration = Duration::from_millis(100);
 
-/// Shortest time between two writes of the known members: in a fleet that starts, each node brings another list.
+/// Minimum time between two writes of the known members. While a fleet starts, each new node changes the list.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// How often it is seen to whether the certificate needs a successor.
+/// Interval between checks whether the certificate needs renewal.
 const RENEW_EVERY: Duration = Duration::from_mins(1);
 
-/// How often the log repeats that connections are refused for the same reason.
+/// Minimum time between two log entries for the same address and rejection reason.
 const TELL_EVERY: Duration = Duration::from_mins(1);
 
-/// Most different refusals that are logged in that time: any machine can knock.
+/// Maximum number of distinct rejections logged per interval, because any machine can try to connect.
 const TOLD_MAX: usize = 32;
 
-/// What links are made of.
+/// Arguments of [`Links::start`].
 pub struct LinksArguments {
-    /// What this node shows and trusts.
     pub credentials: Credentials,
-    /// Where the other nodes come in.
     pub listener: TcpListener,
-    /// Where they reach it, `HOST:PORT`.
+    /// The `HOST:PORT` that this node advertises to the others.
     pub address: String,
-    /// Addresses of nodes that are tried whatever is known.
+    /// Addresses to dial in addition to the known members.
     pub seeds: Vec<String>,
-    /// For whom this node works.
+    /// The tenants and groups that this node serves.
     pub card: PeerCard,
-    /// The version of its program.
     pub version: String,
-    /// Who hears of the others.
+    /// Receives peers' connections, disconnections and messages.
     pub events: Arc<dyn PeerEvents>,
-    /// Who answers them.
+    /// Handles peers' requests.
     pub desk: Arc<dyn PeerDesk>,
-    /// The time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Why a node has not answered.
+/// The reason why a request to another node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// There is no link to it, or the link has broken.
+    /// There is no link to the node, or the link has failed.
     #[error("the node is unreachable")]
     Away,
-    /// Too many questions wait for it.
+    /// Too many requests or frames are queued for the node.
     #[error("the node's request queue is full")]
     Busy,
-    /// The time is up.
     #[error("the request to the node timed out")]
     Late,
-    /// It has said why it does not.
+    /// The node responded with an error.
     #[error("the node returned an error: {0}")]
     Refused(String),
 }
 
-/// The links of a node. Clones are the same; they end with the last one.
+/// A handle to a node's links. They are closed when the last clone is dropped.
 #[derive(Clone)]
 pub struct Links(Arc<Owner>);
 
-/// Ends the links when it is dropped: their tasks hold what they share, and would hold each other.
+/// Closes the links when dropped. The tasks and the shared state own each other, so they would otherwise never be
+/// freed.
 struct Owner(Arc<Shared>);
 
 impl Drop for Owner {
@@ -117,16 +112,16 @@ impl Drop for Owner {
     }
 }
 
-/// What all tasks share.
+/// The state shared by all link tasks.
 struct Shared {
     credentials: Credentials,
     events: Arc<dyn PeerEvents>,
     desk: Arc<dyn PeerDesk>,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
-    /// There is something in the state's news.
+    /// Notified when a peer event is pending.
     news: Notify,
-    /// What is to be kept on the disk.
+    /// The latest member list to persist.
     members: watch::Sender<Vec<Member>>,
 }
 
@@ -135,16 +130,17 @@ struct State {
     links: BTreeMap<LinkId, Link>,
     last_link: LinkId,
     tasks: JoinSet<()>,
-    /// What the events are to be told of each node: the newest alone, so that it has a bound.
+    /// The pending event of each node: its card if it connected, or `None` if it disconnected. Only the latest is
+    /// retained, which limits the size.
     news: BTreeMap<u64, Option<PeerCard>>,
-    /// When it was last told that connections are refused, by the reason.
+    /// The time at which each rejection was last logged, by address and reason.
     refusals: BTreeMap<(IpAddr, String), Duration>,
     is_ended: bool,
 }
 
-/// This end of a link. When it is dropped, the connection ends, and with it all waiting for answers.
+/// The local end of a link. Dropping it closes the connection and fails all outstanding requests.
 struct Link {
-    /// The number of the other node, and the key that it has shown.
+    /// The peer's node number and the public key that it presented.
     peer: (u64, [u8; 32]),
     outbox: Outbox,
     questions: BTreeMap<u64, oneshot::Sender<Frame>>,
@@ -152,11 +148,11 @@ struct Link {
     _open: Open,
 }
 
-/// An answer that is on its way.
+/// The receiver for a request's response, or the error if the request could not be sent.
 type Asked = Result<oneshot::Receiver<Frame>, AskError>;
 
 impl Links {
-    /// Meets the other nodes from now on. Called within a runtime.
+    /// Starts accepting and dialling links. Must be called within a Tokio runtime.
     pub fn start(arguments: LinksArguments) -> Self {
         let LinksArguments {
             credentials,
@@ -210,7 +206,7 @@ impl Links {
         &self.0.0
     }
 
-    /// Every node that is known, by name. How far behind this one is with its facts is not known here.
+    /// Lists every known node, sorted by name. Replication lag is not known at this layer and is left unset.
     pub fn nodes(&self) -> Vec<FleetNode> {
         let shared = self.shared();
         let clock = &shared.clock;
@@ -230,7 +226,7 @@ impl Links {
             .map(|node| (node.node.clone(), unseen(node)))
             .collect();
         for found in seen {
-            // What it may do stands in its certificate, and the rest is what the links have found.
+            // The tenants come from the certificate, and everything else from the membership.
             let tenants = nodes.remove(&found.node).and_then(|node| node.tenants);
             nodes.insert(found.node.clone(), FleetNode { tenants, ..found });
         }
@@ -243,19 +239,19 @@ impl Links {
         shared.state().membership.exclusion(shared.clock.now())
     }
 
-    /// Links to these live nodes of a cluster, given by number and address, and forgets those that have departed.
+    /// Sets the cluster's live nodes by number and address: links to them, and forgets departed nodes.
     pub fn set_live(&self, nodes: &[(u64, String)]) {
         self.shared()
             .step(|membership, now| membership.set_live(nodes, now));
     }
 
-    /// Says for whom this node works now.
+    /// Updates the tenants and groups that this node advertises.
     pub fn set_card(&self, card: PeerCard) {
         self.shared().step(|membership, _| membership.change_card(card));
     }
 
-    /// Tells every node that is reached what this one finds of providers. What has no room is dropped, because all of it is
-    /// said again soon.
+    /// Sends this node's observations of model providers to every connected node. A frame that does not fit is dropped,
+    /// because the observations are resent soon.
     pub fn tell_providers(&self, news: Vec<ProviderNews>) {
         let frame = Frame::Providers(news);
         let state = self.shared().state();
@@ -267,7 +263,8 @@ impl Links {
         }
     }
 
-    /// Sends a message to a node of the cluster, and returns whether it was queued. It leaves room for the link's own frames.
+    /// Sends a message to a node of the cluster, and returns whether it was queued. Part of the queue stays reserved
+    /// for the link's own frames.
     pub fn relay(&self, to: u64, message: Vec<u8>) -> bool {
         let state = self.shared().state();
         let link = state
@@ -279,12 +276,12 @@ impl Links {
         })
     }
 
-    /// Takes over what has changed in the credentials: a certificate of this node, or nodes that were revoked.
+    /// Applies changes in the credentials: a new certificate for this node, or new revocations.
     pub fn revised(&self) {
         self.shared().revise();
     }
 
-    /// Asks one node, and waits at most this long.
+    /// Sends a request to one node, and waits at most `within` for the response.
     pub async fn ask(
         &self,
         node: u64,
@@ -295,7 +292,8 @@ impl Links {
         reply(asked, within).await.and_then(answer_in)
     }
 
-    /// Asks every other node at once. Of each there is an answer or an error within this time.
+    /// Sends a request to all other nodes concurrently. Returns a response or an error for each, after at most
+    /// `within`.
     pub async fn ask_all(
         &self,
         question: PeerQuestion,
@@ -314,7 +312,7 @@ impl Links {
         answers
     }
 
-    /// Ends all links, and returns when nothing of them is left.
+    /// Closes all links and waits for their tasks to finish.
     pub async fn stop(self) {
         let mut tasks = self.shared().end();
         tasks.shutdown().await;
@@ -329,14 +327,14 @@ impl Transport for Links {
             let link = link.and_then(|id| state.links.get(&id));
             link.map(|link| link.outbox.clone())
         };
-        // What is lost on the way is found by the exchange itself.
+        // Gossip recovers lost messages by itself.
         if let Some(outbox) = outbox {
             outbox.push(&Frame::Facts(message));
         }
     }
 }
 
-/// A node that has a certificate, and never had a link.
+/// Marks a node that has a certificate but has never connected as down, unless it was revoked.
 fn unseen(node: FleetNode) -> FleetNode {
     if node.state == LinkState::Revoked {
         return node;
@@ -348,7 +346,7 @@ fn unseen(node: FleetNode) -> FleetNode {
     }
 }
 
-/// A question, once it has a number.
+/// Returns a closure that builds the request frame from its number.
 fn asking(question: PeerQuestion, within: Duration) -> impl FnOnce(u64) -> Frame {
     let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
     move |number| Frame::Question {
@@ -358,7 +356,6 @@ fn asking(question: PeerQuestion, within: Duration) -> impl FnOnce(u64) -> Frame
     }
 }
 
-/// Waits for the frame that answers.
 async fn reply(asked: Asked, within: Duration) -> Result<Frame, AskError> {
     match time::timeout(within, asked?).await {
         Ok(Ok(Frame::Nack { problem, .. })) => Err(AskError::Refused(problem)),
@@ -376,7 +373,7 @@ fn answer_in(frame: Frame) -> Result<PeerAnswer, AskError> {
 }
 
 impl Link {
-    /// Sends what is to be answered.
+    /// Sends a request and returns the receiver for its response.
     fn ask(&mut self, frame: impl FnOnce(u64) -> Frame) -> Asked {
         if self.questions.len() >= QUESTIONS_MAX {
             self.questions.retain(|_, waiting| !waiting.is_closed());
@@ -407,7 +404,7 @@ impl Shared {
         tasks.spawn(Arc::clone(self).renew_all());
     }
 
-    /// Ends every link. What is answered holds the tasks, which end when it is dropped.
+    /// Closes every link. Returns the tasks, which are aborted when the set is dropped.
     fn end(&self) -> JoinSet<()> {
         let mut state = self.state();
         state.is_ended = true;
@@ -416,7 +413,7 @@ impl Shared {
         mem::take(&mut state.tasks)
     }
 
-    /// Gives the membership an input, and does what it asks for.
+    /// Feeds one input to the membership state machine and performs the resulting actions.
     fn step(self: &Arc<Self>, input: impl FnOnce(&mut Membership, Duration) -> Vec<Action>) {
         let mut state = self.state();
         let actions = input(&mut state.membership, self.clock.mono());
@@ -463,7 +460,6 @@ impl Shared {
         }
     }
 
-    /// Lets time pass for the membership.
     async fn tick_all(self: Arc<Self>) {
         let mut rounds = time::interval(TICK_EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -474,7 +470,7 @@ impl Shared {
         }
     }
 
-    /// Forgets tasks that have ended, and counts the links and what is missing.
+    /// Reaps finished tasks, and updates the gauges of links and unreachable nodes.
     fn see_to_tasks(&self) {
         let mut state = self.state();
         while state.tasks.try_join_next().is_some() {}
@@ -487,7 +483,7 @@ impl Shared {
         metrics::gauge_fleet([control, facts, away], self.credentials.ends());
     }
 
-    /// Tells who comes and goes, without the lock: who hears of it may send something at once.
+    /// Delivers peer events without holding the lock, because a listener may send a message at once.
     async fn tell_all(self: Arc<Self>) {
         loop {
             self.news.notified().await;
@@ -505,18 +501,18 @@ impl Shared {
         }
     }
 
-    /// Keeps the members on the disk, the newest list alone.
+    /// Persists the member list whenever it changes, skipping intermediate versions.
     async fn keep_all(self: Arc<Self>, mut members: watch::Receiver<Vec<Member>>) {
         while members.changed().await.is_ok() {
             let members = members.borrow_and_update().clone();
             let credentials = self.credentials.clone();
-            // Had it panicked, the log would say so, and the next change tries again.
+            // A panic is already logged, and the next change retries the write.
             let _ = spawn_blocking(move || credentials.keep_members(members)).await;
             time::sleep(KEEP_EVERY).await;
         }
     }
 
-    /// Sees to it that the certificate does not end.
+    /// Renews the certificate before it expires.
     async fn renew_all(self: Arc<Self>) {
         let mut rounds = time::interval(RENEW_EVERY);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -549,7 +545,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Asks one node after the other, because it is not known which one keeps the authority. The others refuse at once.
+    /// Tries each node in turn, because it is not known which one is the authority. The others reject the request at
+    /// once.
     async fn ask_for_renewal(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
         let nodes = self.state().membership.others();
         for node in nodes {
@@ -580,7 +577,7 @@ impl Shared {
         link.ok_or(AskError::Away)?.ask(frame)
     }
 
-    /// Accepts connections. Those whose other end is not known yet have a bound.
+    /// Accepts connections, and limits the number of pending handshakes.
     async fn accept_all(self: Arc<Self>, listener: TcpListener) {
         let mut handshakes = JoinSet::new();
         let mut open: VecDeque<(AbortHandle, SocketAddr)> = VecDeque::new();
@@ -607,9 +604,9 @@ impl Shared {
         }
     }
 
-    /// Finds out who has come and what for.
+    /// Performs the handshake of an incoming connection, then serves it as a join or a link.
     async fn accept(self: Arc<Self>, stream: TcpStream, from: SocketAddr) {
-        // Most frames are small, and wanted at once.
+        // Frames are usually small and latency-sensitive.
         let _ = stream.set_nodelay(true);
         let accepting = TlsAcceptor::from(self.credentials.server_config()).accept(stream);
         let stream = match time::timeout(HANDSHAKE_TIME, accepting).await {
@@ -666,7 +663,7 @@ impl Shared {
         Ok((stream.into(), about))
     }
 
-    /// Makes a link of a connection whose other end is known. `dialled` is the address that has led there.
+    /// Turns an authenticated connection into a link. `dialled` is the address, if this node dialled it.
     fn open(
         self: &Arc<Self>,
         stream: TlsStream<TcpStream>,
@@ -709,8 +706,8 @@ impl Shared {
         self.perform(&mut state, actions);
     }
 
-    /// Ends the links that a node has by another key than this one. It has lost that key, which may be in other hands, and
-    /// handshakes refuse it from now on.
+    /// Closes the node's links that use a key other than `key`. The node has lost that key, which may be compromised,
+    /// and handshakes reject it from now on.
     fn end_replaced(self: &Arc<Self>, state: &mut State, node: u64, key: [u8; 32]) {
         let is_replaced = |link: &Link| link.peer.0 == node && link.peer.1 != key;
         let replaced = state.links.iter().filter(|(_, link)| is_replaced(link));
@@ -732,23 +729,23 @@ impl Shared {
     }
 }
 
-/// Takes what comes over one link.
+/// Dispatches the incoming frames of one link.
 struct Reader {
     shared: Arc<Shared>,
     link: LinkId,
     node: u64,
     outbox: Outbox,
-    /// Answers that are being found; they end with the link.
+    /// Running request handlers, which are aborted with the link.
     answers: JoinSet<()>,
 }
 
 impl Reader {
-    /// Takes a frame. An error ends the link.
+    /// Handles a frame. An error closes the link.
     fn receive(&mut self, received: Received) -> Result<(), String> {
         let id = self.link;
         let now = self.shared.clock.mono();
         if !self.shared.state().membership.on_heard(id, now) {
-            // It is closed already, and only sends what still waits.
+            // The link is already closed, and is only flushing its queue.
             return Ok(());
         }
         let number = received.number;
@@ -781,7 +778,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Hands an answer to who waits for it, if there still is one.
+    /// Delivers a response to the requester, if it is still waiting.
     fn answered(&self, number: u64, frame: Frame) {
         let mut state = self.shared.state();
         let link = state.links.get_mut(&self.link);
@@ -790,7 +787,7 @@ impl Reader {
         }
     }
 
-    /// Finds the answer to a question beside what else comes.
+    /// Handles a request in a separate task, so that further frames can be read.
     fn answer(&mut self, number: u64, within: Duration, question: PeerQuestion) {
         while self.answers.try_join_next().is_some() {}
         if self.answers.len() >= ANSWERS_MAX {
@@ -800,7 +797,7 @@ impl Reader {
         }
         let tenant = match &question {
             PeerQuestion::Receipt(call) => call.tenant.as_ref().map(Origin::tenant_number),
-            // The answer counts the runs of all tenants.
+            // The response counts the runs of all tenants.
             PeerQuestion::Exposed { .. } => None,
         };
         let allowed = self.shared.credentials.tenants_of((self.node, FROM_NOW_ON));
@@ -822,7 +819,7 @@ impl Reader {
         });
     }
 
-    /// A new certificate for the node behind this link, and for no other one.
+    /// Reissues a certificate, but only for the node at the other end of this link.
     fn renewed(&self, certificate: &[u8]) -> Result<Vec<u8>, String> {
         let credentials = &self.shared.credentials;
         if credentials.learn(certificate)?.node != self.node {
@@ -832,10 +829,11 @@ impl Reader {
     }
 }
 
-/// Whether a refusal is to be logged, which is noted then: the same machine has not been refused for the same of late.
+/// Returns whether a rejection should be logged, and if so records it. Recent repeats for the same address and reason
+/// are suppressed.
 fn is_news(told: &mut BTreeMap<(IpAddr, String), Duration>, from: IpAddr, why: &str, now: Duration) -> bool {
     told.retain(|_, at| now.saturating_sub(*at) < TELL_EVERY);
-    // Times and numbers in it differ from one try to the next.
+    // Ignore digits, because times and numbers differ between attempts.
     let refusal = (from, why.replace(|letter: char| letter.is_ascii_digit(), ""));
     let is_news = told.len() < TOLD_MAX && !told.contains_key(&refusal);
     if is_news {

@@ -1,15 +1,15 @@
-//! Membership: which links a node makes and keeps, and which nodes it believes to be there, as a machine without sockets,
-//! clock or chance.
+//! The membership state machine, which decides which links a node maintains and which nodes it considers up. It has no
+//! sockets, clock or entropy source.
 //!
-//! Every node has links to every other one, one of each class. Both ends may dial at once; so of two links in one class the
-//! one stays that the node with the smaller number has dialled, and of two that one node has dialled the newer. Each end finds
-//! that by itself. A node counts by what it says of itself over a link of its own; what others pass on of that, with its
-//! signature, only serves to find it. For whom it works, and of which groups that is, it may say only as far as its certificate
-//! lets it, and that is looked at where it is said and where it is heard.
+//! Every node has one link of each class to every other node. Both ends may dial at once. Of two links in one class,
+//! the one dialled by the node with the smaller number wins; if the same node dialled both, the newer one wins. Each
+//! end decides this independently. A node's description is authoritative only if it arrives over that node's own link;
+//! a signed copy relayed by others serves only to find the node. A node may advertise only the tenants and groups that
+//! its certificate allows, which both sender and receiver enforce.
 //!
-//! News are passed on to every link, and a link begins with everything that is known; so frames for control must all arrive,
-//! and a link that cannot take one ends. Rejected was a protocol that suspects and probes by way of others (SWIM): with a link
-//! to each node it finds nothing sooner, and a busy machine is taken for a dead one more often.
+//! Updates are forwarded to every link, and a link starts with the full state. Control frames must therefore all
+//! arrive, and a link that cannot queue one is closed. A protocol with suspicion and indirect probes (SWIM) is not
+//! used, because in a full mesh it detects nothing sooner, and it mistakes a busy machine for a dead one more often.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -24,168 +24,150 @@ use crate::frame::{Frame, Hello};
 use crate::tls::SAYS_REVOKED;
 use crate::{Class, Enrolled, Member, Revocation};
 
-/// Most links of one peer at once, in all classes and those that are to end soon among them.
+/// Maximum number of concurrent links to one peer, across all classes and including links that are about to close.
 const LINKS_OF_PEER_MAX: usize = 16;
 
-/// Most bytes of a name, an address or a version of another node.
+/// Maximum length of another node's name, address or version.
 const TEXT_BYTES_MAX: usize = 255;
 
-/// A peer that has said nothing over a link for this long is asked for a sign of life.
+/// A link is pinged after being idle for this long.
 const PING_AFTER: Duration = Duration::from_secs(1);
 
-/// Shortest time between two such questions of one end. It leaves the next one to the other end, so that both know how long an
-/// answer takes.
+/// Minimum time between two pings from one end. It leaves the next ping to the other end, so that both measure the
+/// round-trip time.
 const PING_EVERY: Duration = Duration::from_millis(1250);
 
 /// A link is dead after this time without a frame.
 const DEAD_AFTER: Duration = Duration::from_secs(3);
 
-/// A tick that comes so late says that this node was stalled, and nothing of the others.
+/// A tick that is this late means that this node was stalled, so the peers' silence proves nothing.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
-/// Shortest time between two tries to reach a node. The longest is twice as much and a tick, which is less than a second.
+/// Minimum time between two attempts to dial a node. The maximum is twice this plus one tick, which is less than a
+/// second.
 const DIAL_EVERY_MS: u64 = 400;
 
-/// Shortest time between two news of the same node that are passed on. It has another address when it has started again; one
-/// that said more would have all others write to all others.
+/// Minimum time between two forwarded updates about the same node. A node's address changes only on a restart; one that
+/// sent more updates would make every node write to every other.
 const PASS_ON_EVERY: Duration = Duration::from_secs(1);
 
-/// How much newer a process is than what is kept of the one before it, in milliseconds: that may have said more since.
+/// Minimum increase of a node's start time over its previous process's saved one, because that process may have sent
+/// newer descriptions since saving.
 const SUCCESSOR_MS: u64 = 1000;
 
-/// Why a link to a revoked node ends, and one of it.
+/// Close reason: either end of the link was revoked.
 const REVOKED: &str = "the certificate of the node was revoked";
 
-/// Why a link ends that cannot take a frame.
+/// Close reason: the link's send queue rejected a frame.
 const NO_ROOM: &str = "a frame could not be queued: it is too long, or the node reads too slowly";
 
-/// Why a node has no links whose data directory was copied.
+/// Close reason: a copy of this node's data directory is running.
 const COPIED: &str = "its data directory was copied, and the copy was started later; run only one of the two";
 
-/// What is said of this node where others refuse it, and it has not heard of its revocation yet.
+/// The problem reported for this node if peers reject it before it has received its revocation.
 const TOLD_REVOKED: &str = "another node reports that this node was revoked";
 
-/// Why a link ends with the certificates behind it. The next one needs valid ones.
+/// Close reason: a certificate has expired. The next link needs valid ones.
 const OUT_OF_DATE: &str = "a certificate used by the link has expired";
 
-/// Why a link ends that was made for another node.
+/// Close reason: the link was dialled for a different node.
 const OTHER_NODE: &str = "the address belongs to another node";
 
-/// Why one of two links ends.
+/// Close reason: a duplicate link has won.
 const REPLACED: &str = "the link was replaced by another";
 
-/// The number of a link, as its owner gives it.
+/// Identifies a link. Assigned by the state machine's caller.
 pub type LinkId = u64;
 
-/// Knows what the authority of the fleet has signed, and the nodes whose certificates were learned.
+/// Verifies certificates and revocations against the fleet's authority, and remembers them.
 pub trait Certificates: Signatures {
-    /// What a certificate says; an error where another authority has signed it. The key is remembered for the node's
-    /// signatures, also when the certificate has ended.
+    /// Verifies and parses a certificate. Returns an error if the fleet's authority did not sign it. The key is
+    /// remembered for checking the node's signatures, even after the certificate expires.
     fn learn(&self, certificate: &[u8]) -> Result<Enrolled, String>;
 
-    /// Takes in a revocation; an error where the authority has not signed it.
+    /// Records a revocation. Returns an error if the authority did not sign it.
     fn revoke(&self, revocation: &Revocation) -> Result<(), String>;
 }
 
-/// What a machine begins with.
+/// Arguments of [`Membership::new`].
 pub struct MembershipArguments {
-    /// This node, as it is to be known.
+    /// The description that this node advertises.
     pub me: Member,
-    /// When its certificate ends.
     pub ends: Timestamp,
-    /// Addresses that are tried whatever is known.
+    /// Addresses to dial in addition to the known members.
     pub seeds: Vec<String>,
-    /// Nodes that were known when this one ended.
+    /// The members saved by this node's previous process.
     pub members: Vec<Member>,
-    /// Nodes that belong to the fleet no longer.
     pub revocations: Vec<Revocation>,
-    /// Decides when nodes are dialled; another one for each node.
+    /// Seed for the dial jitter. It should differ between nodes.
     pub chance: u64,
-    /// Who vouches for the others.
     pub certificates: Arc<dyn Certificates>,
 }
 
-/// A link that has come up.
+/// A link whose handshake has just completed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Opened {
-    /// The node behind it, as its certificate has it.
+    /// The peer's node number, from its certificate.
     pub node: u64,
-    /// What it is for.
     pub class: Class,
-    /// The address that was dialled; none where the other node has dialled.
+    /// The dialled address, or `None` if the peer dialled.
     pub dialled: Option<String>,
-    /// When the first of the two certificates ends.
+    /// The time at which the first of the two certificates expires.
     pub until: Duration,
 }
 
-/// What the owner of a machine is to do.
+/// An action that the caller of [`Membership`] must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Dial an address, without waiting for earlier tries.
-    Dial {
-        /// The address.
-        address: String,
-        /// What the link is for.
-        class: Class,
-    },
-    /// Send a frame. The machine is to be told where a link has no room for it.
-    Send {
-        /// The link.
-        link: LinkId,
-        /// The frame.
-        frame: Frame,
-    },
-    /// End a link behind what was sent over it. The machine knows it no longer.
+    /// Dial an address, without waiting for earlier attempts.
+    Dial { address: String, class: Class },
+    /// Send a frame. If the link cannot queue it, call [`Membership::on_full`].
+    Send { link: LinkId, frame: Frame },
+    /// Close a link after flushing its queue. The state machine has already forgotten it.
     Close {
-        /// The link.
         link: LinkId,
-        /// Why, for the other end.
+        /// The reason, which is sent to the peer.
         why: String,
     },
-    /// Facts can be exchanged with a node from now on, or it works for others than before.
+    /// Report that facts can now be exchanged with a node, or that its card has changed.
     Connected(PeerCard),
-    /// They cannot any more.
+    /// Report that facts can no longer be exchanged with a node.
     Gone(u64),
-    /// Keep the known nodes for the next start.
+    /// Persist the known members for the next start.
     Keep(Vec<Member>),
-    /// A ping was answered after this time.
+    /// Record the round-trip time of a ping.
     Measured(Duration),
-    /// Tell the operator that no link is had by an address, and why. Said once for each reason.
-    Unreached {
-        /// The address.
-        address: String,
-        /// The reason.
-        why: String,
-    },
+    /// Warn the operator that an address is unreachable. Emitted only when the reason changes.
+    Unreached { address: String, why: String },
 }
 
-/// An address of the configuration.
+/// A configured address to dial.
 #[derive(Debug)]
 struct Seed {
     address: String,
-    /// The node that was found there last.
+    /// The node that was last found at the address.
     node: Option<u64>,
     dial_at: Duration,
     problem: Option<String>,
 }
 
-/// Another node.
+/// The state of another known node.
 #[derive(Debug)]
 struct Peer {
-    /// Without its card, as others are told of it.
+    /// The description as relayed to others, with a blank card.
     member: Member,
-    /// When others were told where it is.
+    /// The time at which the peer's address was last forwarded.
     passed_on: Duration,
     ends: Timestamp,
-    /// What it has said of itself, as long as it has a link.
+    /// The card that the peer has sent, while it has a link.
     card: Option<PeerCard>,
-    /// What was told of it: see [`Action::Connected`].
+    /// The card last reported through [`Action::Connected`].
     told: Option<PeerCard>,
     dial_at: Duration,
-    /// Since when there is a link for control, or none.
+    /// The time at which the control link last came up or went down.
     since: Duration,
     round_trip: Option<Duration>,
-    /// Why a link is missing.
+    /// The reason why a link is missing.
     problem: Option<String>,
 }
 
@@ -194,14 +176,14 @@ struct Link {
     node: u64,
     class: Class,
     dialled: Option<String>,
-    /// Whether the other end has shown that it has the link as well: it counts from then on.
+    /// Whether the peer has shown that it also has the link. Only then is the link used.
     is_proven: bool,
     heard: Duration,
     pinged: Duration,
     until: Duration,
 }
 
-/// The machine. Every input answers with what is to be done, in this order.
+/// The membership state machine. Each input returns actions that must be performed in order.
 pub struct Membership {
     me: Member,
     ends: Timestamp,
@@ -214,16 +196,16 @@ pub struct Membership {
     began: Duration,
     ticked: Duration,
     actions: Vec<Action>,
-    /// Whether what is known has changed, and is to be kept.
+    /// Whether the known members have changed and must be persisted.
     is_changed: bool,
-    /// Whether a later process uses the number and the key of this node.
+    /// Whether a process that started later is using this node's number and key.
     is_copied: bool,
     /// In a cluster, the live nodes. Others are known only while they have a link.
     live: Option<BTreeSet<u64>>,
 }
 
 impl Membership {
-    /// A machine without links. What is no longer believed of its arguments is left out.
+    /// Creates a state machine without links. Saved members that no longer verify are skipped.
     pub fn new(arguments: MembershipArguments, now: Duration) -> Self {
         let mut seeds = arguments.seeds;
         seeds.retain(|address| *address != arguments.me.address);
@@ -254,19 +236,19 @@ impl Membership {
         };
         for member in members {
             if member.card.node != machine.number() {
-                // Its certificate may be of an authority that the fleet had before.
+                // Its certificate may come from a previous authority of the fleet.
                 let _ = machine.take(member, None, now);
             }
         }
-        // The next process is to know of this one.
+        // Persist this process's start time for the next process.
         machine.is_changed = true;
         machine
     }
 
-    /// To be called every 100 ms.
+    /// Runs the timers. Must be called every 100 ms.
     pub fn on_tick(&mut self, now: Duration) -> Vec<Action> {
         if now.saturating_sub(self.ticked) > STALLED_AFTER {
-            // What the others have sent meanwhile lies unread.
+            // Frames that peers sent in the meantime have not been read yet.
             for link in self.links.values_mut() {
                 link.heard = now;
             }
@@ -292,7 +274,7 @@ impl Membership {
         self.finish()
     }
 
-    /// A link is up: both ends have shown certificates of the fleet.
+    /// Handles a new link on which both ends have presented valid certificates.
     pub fn on_opened(&mut self, id: LinkId, opened: Opened, now: Duration) -> Vec<Action> {
         let Opened {
             node,
@@ -333,7 +315,7 @@ impl Membership {
         self.finish()
     }
 
-    /// Why a new link is not wanted, if it is not.
+    /// Returns the reason to reject a new link, if any.
     fn refusal(&self, link: &Link) -> Option<&'static str> {
         let Link { node, class, .. } = *link;
         let is_for_other = |peer: &Peer| {
@@ -348,22 +330,22 @@ impl Membership {
         } else if self.links_where(|link| link.node == node).len() >= LINKS_OF_PEER_MAX {
             Some("the node has too many links")
         } else if self.link_to(node, class).is_some() && self.peers.values().any(is_for_other) {
-            // Each try to reach the other node would take the place of a link that works.
+            // Otherwise each attempt to reach the other node would replace a working link.
             Some(OTHER_NODE)
         } else {
             None
         }
     }
 
-    /// A link has broken.
+    /// Handles a link that has closed or failed.
     pub fn on_closed(&mut self, id: LinkId, why: &str, now: Duration) -> Vec<Action> {
         self.forget(id, why, now);
         self.finish()
     }
 
-    /// A frame did not fit what waits for a link already.
+    /// Handles a frame that did not fit into a link's send queue.
     pub fn on_full(&mut self, id: LinkId, now: Duration) -> Vec<Action> {
-        // A missing ping does no harm among facts; a missing revocation would among the others.
+        // A facts link can afford to lose a ping, but a control link must not lose a revocation.
         let link = self.links.get(&id);
         if link.is_some_and(|link| link.class == Class::Control) {
             self.close(id, NO_ROOM, now);
@@ -371,7 +353,7 @@ impl Membership {
         self.finish()
     }
 
-    /// No link has come of dialling an address.
+    /// Handles a failed attempt to dial an address.
     pub fn on_failed(&mut self, address: &str, why: &str) -> Vec<Action> {
         self.note_problem(address, why);
         self.finish()
@@ -394,19 +376,20 @@ impl Membership {
         }
     }
 
-    /// Something has come over a link. Answers whether the link still counts.
+    /// Records activity on a link. Returns whether the link is still open.
     pub fn on_heard(&mut self, id: LinkId, now: Duration) -> bool {
         let Some(link) = self.links.get_mut(&id) else {
             return false;
         };
-        // Until a node has said for whom it works, its signs of life win it no time.
+        // Activity does not extend the timeout until the link is confirmed, which on a control link takes the peer's
+        // card.
         if link.is_proven {
             link.heard = now;
         }
         true
     }
 
-    /// A frame has come. Questions, answers and facts are for others, and signs of life here.
+    /// Handles a frame. Requests, responses and facts are handled elsewhere, and count here only as activity.
     pub fn on_frame(&mut self, id: LinkId, frame: Frame, now: Duration) -> Vec<Action> {
         let Some(link) = self.links.get(&id) else {
             return Vec::new();
@@ -430,7 +413,7 @@ impl Membership {
         self.finish()
     }
 
-    /// This node works for others than before.
+    /// Updates and advertises the tenants and groups that this node serves.
     pub fn change_card(&mut self, card: PeerCard) -> Vec<Action> {
         self.me.card = card;
         self.say_anew();
@@ -466,7 +449,7 @@ impl Membership {
             .retain(|node, _| live.contains(node) || is_linked(node));
     }
 
-    /// This node has this name, and a certificate that ends then.
+    /// Sets this node's name, certificate and expiry time, and advertises them if the certificate has changed.
     pub fn renew(&mut self, name: String, certificate: Vec<u8>, ends: Timestamp) -> Vec<Action> {
         if self.me.certificate != certificate {
             self.me.name = name;
@@ -477,7 +460,7 @@ impl Membership {
         self.finish()
     }
 
-    /// The operator has revoked a node here, now or before.
+    /// Applies a revocation from the local records. Does nothing if the node is already revoked.
     pub fn revoke(&mut self, revocation: Revocation, now: Duration) -> Vec<Action> {
         if !self.is_revoked(revocation.node) {
             self.cut_off(revocation, None, now);
@@ -485,26 +468,26 @@ impl Membership {
         self.finish()
     }
 
-    /// The link that carries this class to a node.
+    /// Returns the confirmed link of the given class to a node.
     pub fn link_to(&self, node: u64, class: Class) -> Option<LinkId> {
         let mut links = self.links.iter();
         let found = links.find(|(_, link)| link.node == node && link.class == class && link.is_proven);
         found.map(|(id, _)| *id)
     }
 
-    /// How many nodes have a link of this class.
+    /// Returns the number of nodes with a confirmed link of the given class.
     pub fn count(&self, class: Class) -> usize {
         self.links_where(|link| link.class == class && link.is_proven)
             .len()
     }
 
-    /// The numbers of the other nodes that belong to the fleet, reached or not.
+    /// Returns the numbers of the other nodes that are not revoked, whether reachable or not.
     pub fn others(&self) -> Vec<u64> {
         let numbers = self.peers.keys().copied();
         numbers.filter(|node| !self.is_revoked(*node)).collect()
     }
 
-    /// Every node that is known, by name; `wall` is what the wall clock says now.
+    /// Lists every known node, sorted by name. `wall` is the current wall-clock time.
     pub fn nodes(&self, now: Duration, wall: Timestamp) -> Vec<FleetNode> {
         let row = |member: &Member, ends: Timestamp, (state, since): (LinkState, Duration)| {
             let revocation = self.revocations.get(&member.card.node);
@@ -545,7 +528,7 @@ impl Membership {
         in_order(nodes)
     }
 
-    /// How another node is reached that was not revoked.
+    /// Returns the link state of a peer that is not revoked.
     fn state_of(&self, node: u64, peer: &Peer) -> LinkState {
         if self.link_to(node, Class::Control).is_some() {
             LinkState::Up
@@ -556,7 +539,7 @@ impl Membership {
         }
     }
 
-    /// Returns the reason why the fleet excludes this node, if it does. Peers that are down are no such reason.
+    /// Returns the reason why the fleet excludes this node, if it does. Peers being down is not such a reason.
     pub fn exclusion(&self, wall: Timestamp) -> Option<&'static str> {
         if self.is_revoked(self.number()) {
             return Some("it was revoked; its machine can join as a new node with a different `--data-dir`");
@@ -566,7 +549,7 @@ impl Membership {
             .or_else(|| (self.ends <= wall).then_some(expired))
     }
 
-    /// Why this node has no links, or loses them, for a reason of its own.
+    /// Returns the problem, if any, that makes this node itself the cause of its missing links.
     fn own_problem(&self) -> Option<&'static str> {
         if self.is_copied {
             return Some(COPIED);
@@ -620,10 +603,10 @@ impl Membership {
         }
     }
 
-    /// Says everything that is known over a link for control.
+    /// Sends all known members and revocations over a control link.
     fn say_all(&mut self, id: LinkId) {
         let others = self.peers.values().map(|peer| &peer.member);
-        // What the node has not said itself is believed here alone.
+        // A description that its node has not signed is trusted only locally.
         let others = others.filter(|member| !member.signature.is_empty()).cloned();
         let hello = Hello {
             members: [self.described()].into_iter().chain(others).collect(),
@@ -632,7 +615,7 @@ impl Membership {
         self.send(id, Frame::Hello(hello));
     }
 
-    /// Says what has changed with this node.
+    /// Signs this node's changed description and broadcasts it.
     fn say_anew(&mut self) {
         self.me.started += 1;
         self.me.sign(&*self.certificates);
@@ -644,7 +627,7 @@ impl Membership {
         self.spread(&hello, None);
     }
 
-    /// This node, as the others are told of it.
+    /// Returns this node's description as it is advertised.
     fn described(&self) -> Member {
         Member {
             card: self.allowed(self.me.card.clone()),
@@ -652,7 +635,7 @@ impl Membership {
         }
     }
 
-    /// A card without the tenants for which its node may not work, and without groups that are not theirs.
+    /// Removes the tenants and groups that the node's certificate does not allow from its card.
     fn allowed(&self, mut card: PeerCard) -> PeerCard {
         if let Some(allowed) = self.certificates.tenants_of((card.node, FROM_NOW_ON)) {
             card.tenants.retain(|tenant| allowed.contains(tenant));
@@ -662,8 +645,8 @@ impl Membership {
         card
     }
 
-    /// Passes news on over all links for control but the one by which they have come. Those that are not proven yet are among
-    /// them, because everything was said over them before.
+    /// Sends an update over all control links except `source`. Unconfirmed links are included, because they have
+    /// already been sent the full state.
     fn spread(&mut self, news: &Hello, source: Option<LinkId>) {
         for id in self.links_where(|link| link.class == Class::Control) {
             if Some(id) != source {
@@ -672,7 +655,8 @@ impl Membership {
         }
     }
 
-    /// Takes in what another node says. An error where it says what the authority has not signed.
+    /// Merges a peer's hello. Returns an error if it contains anything invalid, such as data that the authority has not
+    /// signed.
     fn believe(&mut self, id: LinkId, hello: Hello, now: Duration) -> Result<(), String> {
         let Some(by) = self.links.get(&id).map(|link| link.node) else {
             return Ok(());
@@ -689,13 +673,13 @@ impl Membership {
             if node == self.number() {
                 self.give_way_to(&member, now);
             }
-            // What a revoked node has written stays, so one that joins later has to know its key; nothing new is believed of it.
+            // A revoked node's facts remain, so nodes that join later need its key. No updates about it are accepted.
             let is_closed = self.is_revoked(node) && self.peers.contains_key(&node);
             if node == self.number() || is_closed || !self.links.contains_key(&id) {
                 continue;
             }
             if node != by && self.has_departed(node) {
-                // It may also be so new that its card has not been read yet, and its facts may already be relayed.
+                // The node may instead be too new to be in the live set, while its facts are already being relayed.
                 self.certificates.learn(&member.certificate)?;
                 continue;
             }
@@ -730,15 +714,15 @@ impl Membership {
         Ok(())
     }
 
-    /// Takes in what a node says of itself or of another one, or what was kept where no node says it. Answers whether others
-    /// should hear of it.
+    /// Merges a member's description, which was sent by the node `by`, or loaded from disk if that is `None`. Returns
+    /// whether it should be forwarded.
     fn take(&mut self, mut member: Member, by: Option<u64>, now: Duration) -> Result<bool, String> {
         let node = member.card.node;
         let is_own = by == Some(node);
         let card = mem::replace(&mut member.card, blank(node));
         let known = self.peers.get(&node);
         if by.is_some() {
-            // Only those that were looked at are kept.
+            // Retain only former certificates that have already been verified.
             member.former = known.map_or_else(Vec::new, |peer| peer.member.former.clone());
         }
         let is_older = |peer: &Peer| peer.card.is_some() || member.started <= peer.member.started;
@@ -759,7 +743,8 @@ impl Membership {
             Some(peer) => peer.ends,
             None => self.check(&member)?,
         };
-        // Of itself, too: what is passed on has to hold for the others.
+        // Also check a node's description of itself, because the nodes that it is forwarded to must be able to verify
+        // it.
         if by.is_some() && !member.is_signed(&*self.certificates, Timestamp(member.started)) {
             return Err("invalid node description: not signed by that node".to_owned());
         }
@@ -767,7 +752,7 @@ impl Membership {
             peer.member.address != member.address && now >= peer.passed_on + PASS_ON_EVERY
         });
         self.is_changed |= known.is_none_or(|peer| peer.member != member);
-        // Only now is its newest certificate known.
+        // Only now is the node's newest certificate known.
         let card = is_own.then(|| self.allowed(card));
         let dial_at = self.soon(now);
         let peer = self.peers.entry(node).or_insert_with(|| Peer {
@@ -792,7 +777,7 @@ impl Membership {
         Ok(is_news)
     }
 
-    /// When the certificate ends that is told of a node.
+    /// Verifies a member's certificate and returns its expiry time.
     fn check(&self, member: &Member) -> Result<Timestamp, String> {
         let about = self.certificates.learn(&member.certificate)?;
         if about.node != member.card.node {
@@ -801,14 +786,14 @@ impl Membership {
         Ok(about.ends)
     }
 
-    /// Ends all links where a process that has started later describes this node with its key: one of the two has a copy of the
-    /// data directory. They would take each other's links for ever, and each would begin a new incarnation for every fact of
-    /// the other one.
+    /// Closes all links if a process that started later has signed a description of this node with its key, which means
+    /// that the data directory was copied. Otherwise the two would steal each other's links forever, and each would
+    /// start a new incarnation for every fact from the other.
     fn give_way_to(&mut self, told: &Member, now: Duration) {
         if self.is_copied || told.started <= self.me.started {
             return;
         }
-        // Who has a key that this node has lost must not end its links.
+        // A key that this node has lost must not be enough to close its links.
         if !told.is_signed(&*self.certificates, FROM_NOW_ON) {
             return;
         }
@@ -821,7 +806,8 @@ impl Membership {
         }
     }
 
-    /// Whether one more node may be known. For one that is here, another one is forgotten that has long been away.
+    /// Returns whether there is capacity for another peer. If the new peer is connected (`is_here`), evicts a peer
+    /// without links to make space: a revoked one, or else the one that has been down the longest.
     fn make_room(&mut self, is_here: bool) -> bool {
         if self.peers.len() < MEMBERS_MAX - 1 {
             return true;
@@ -833,7 +819,8 @@ impl Membership {
         oldest.is_some_and(|node| self.peers.remove(&node).is_some())
     }
 
-    /// Ends every link of a revoked node, or all where it is this one, and has the others do the same.
+    /// Records and broadcasts a revocation, and closes the revoked node's links. If this node is revoked, all links are
+    /// closed.
     fn cut_off(&mut self, revocation: Revocation, source: Option<LinkId>, now: Duration) {
         let node = revocation.node;
         let is_me = revocation.node == self.number();
@@ -849,7 +836,8 @@ impl Membership {
         }
     }
 
-    /// A link counts from now on, unless another one has the better right.
+    /// Marks a link as confirmed. If there is already one of its class to the same node, the loser of the tie-break is
+    /// closed.
     fn prove(&mut self, id: LinkId, now: Duration) {
         let Some(link) = self.links.get(&id).filter(|link| !link.is_proven) else {
             return;
@@ -874,7 +862,7 @@ impl Membership {
             }
         }
         if class == Class::Control {
-            // Whose turn it is to dial for facts may have changed.
+            // The end that must dial the facts link may have changed.
             self.dial(node, now);
         }
         self.tell(node);
@@ -895,7 +883,7 @@ impl Membership {
         };
         let other = self.link_to(link.node, link.class);
         if let Some(other) = other.filter(|_| link.is_proven && link.class == Class::Control) {
-            // What was on its way over the lost link is said again.
+            // Resend the full state, because frames on the lost link may not have arrived.
             self.say_all(other);
         }
         let dial_at = self.soon(now);
@@ -918,7 +906,7 @@ impl Membership {
         self.tell(link.node);
     }
 
-    /// Tells whether facts can be exchanged with a node, where that has changed.
+    /// Reports whether facts can be exchanged with a node, if that or its card has changed.
     fn tell(&mut self, node: u64) {
         let has_link = self.link_to(node, Class::Facts).is_some();
         let Some(peer) = self.peers.get_mut(&node) else {
@@ -933,12 +921,12 @@ impl Membership {
         self.actions.push(action);
     }
 
-    /// A moment that is near and another one for each node, so that they do not all dial at once.
+    /// Returns a random time in the near future, so that nodes do not all dial at once.
     fn soon(&mut self, now: Duration) -> Duration {
         now + Duration::from_millis(self.chance.u64(..DIAL_EVERY_MS))
     }
 
-    /// Dials every node that lacks a link, and every seed that leads to none, if it is time.
+    /// Dials the peers that lack a link and the seeds that may lead to one, if their retry time has come.
     fn dial_due(&mut self, now: Duration) {
         let due = self.peers.iter().filter(|(_, peer)| peer.dial_at <= now);
         let due: Vec<u64> = due.map(|(node, _)| *node).collect();
@@ -957,7 +945,8 @@ impl Membership {
         self.seeds = seeds;
     }
 
-    /// Whether a seed may lead to a node that has no link. One that is known by the same address is dialled for itself.
+    /// Returns whether a seed may lead to a node that has no link. A known peer with the same address is dialled as a
+    /// peer instead.
     fn lacks(&self, seed: &Seed) -> bool {
         let is_known = self
             .peers
@@ -972,8 +961,8 @@ impl Membership {
         self.soon(now) + Duration::from_millis(DIAL_EVERY_MS)
     }
 
-    /// Dials a node for the link that it lacks. The one for facts goes the way of the one for control, and is dialled by the
-    /// same end.
+    /// Dials the link to a node that is missing. The facts link is dialled by the same end and at the same address as
+    /// the control link.
     fn dial(&mut self, node: u64, now: Duration) {
         let later = self.later(now);
         let Some(peer) = self.peers.get_mut(&node) else {
@@ -994,7 +983,7 @@ impl Membership {
         }
     }
 
-    /// Whether an address leads to another node than this one by now, or nowhere.
+    /// Returns whether an address is empty or now belongs to a node other than `node`.
     fn is_taken(&self, address: &str, node: u64) -> bool {
         let is_other = |(other, peer): (&u64, &Peer)| {
             *other != node && peer.card.is_some() && peer.member.address == address
@@ -1015,19 +1004,18 @@ impl Seed {
 }
 
 impl Peer {
-    /// Whether the node has no link because it takes this one for revoked.
+    /// Returns whether the peer has no link because it considers this node revoked.
     fn refuses_this_node(&self) -> bool {
         self.problem.as_deref() == Some(SAYS_REVOKED)
     }
 }
 
-/// Nodes by their names.
 pub(crate) fn in_order(mut nodes: Vec<FleetNode>) -> Vec<FleetNode> {
     nodes.sort_by(|one, other| (&one.name, &one.node).cmp(&(&other.name, &other.node)));
     nodes
 }
 
-/// The card of a node that has not said for whom it works.
+/// Returns a card without tenants or groups.
 fn blank(node: u64) -> PeerCard {
     PeerCard {
         node,
@@ -1035,7 +1023,7 @@ fn blank(node: u64) -> PeerCard {
     }
 }
 
-/// Whether a text of another node is fit for a log and a terminal.
+/// Returns whether a peer's text is safe for logs and terminals.
 fn is_plain(text: &str) -> bool {
     text.len() <= TEXT_BYTES_MAX && !text.chars().any(char::is_control)
 }

@@ -1,7 +1,7 @@
-//! The metrics of the links: names as constants, so that dashboards and tests can name only what exists.
+//! Link metrics. Their names are constants, so that dashboards and tests can refer only to metrics that exist.
 //!
-//! Links are counted by `class`, which is `control` or `facts`. Only how fast a node answers is told by its name: to count all
-//! by the node behind it would leave a dozen series for every node that a fleet ever had.
+//! Links are counted by `class`, which is `control` or `facts`. Only the round-trip time is labelled by peer, because
+//! labelling everything would leave a dozen series for every node that the fleet ever had.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,24 +13,24 @@ use crate::Class;
 
 /// Links to other nodes that are up, by `class`.
 pub const LINKS: &str = "anthill_cluster_links";
-/// Nodes of the fleet that are not reached.
+/// Number of unreachable nodes in the fleet.
 pub const AWAY_NODES: &str = "anthill_cluster_away_nodes";
-/// When the certificate of this node ends, in seconds since 1970; 0 without links.
+/// Expiry time of this node's certificate, in seconds since 1970; 0 when the links are not running.
 pub const CERTIFICATE_END_SECONDS: &str = "anthill_cluster_certificate_end_seconds";
-/// Frames that went over links, by `class` and `direction`: `in` or `out`.
+/// Frames transferred over links, by `class` and `direction` (`in` or `out`).
 pub const FRAMES: &str = "anthill_cluster_frames_total";
-/// Their bytes, without those of TLS.
+/// Bytes transferred over links, excluding TLS overhead.
 pub const BYTES: &str = "anthill_cluster_bytes_total";
-/// Frames that were not sent because too many waited before them, by `class`.
+/// Frames dropped because the send queue was full, by `class`.
 pub const DROPPED_FRAMES: &str = "anthill_cluster_dropped_frames_total";
-/// How long other nodes take to answer a sign of life.
+/// Round-trip times of pings to other nodes.
 pub const ROUND_TRIP_SECONDS: &str = "anthill_cluster_round_trip_seconds";
-/// How long a node took to answer the last sign of life, by `peer`; 0 while it is not reached.
+/// Round-trip time of the last ping, by `peer`; 0 while the peer is unreachable.
 pub const PEER_ROUND_TRIP_SECONDS: &str = "anthill_cluster_peer_round_trip_seconds";
-/// Connections that did not become links, by `reason`: `tls`, `late`, `certificate`, `protocol`, `join` or `room`.
+/// Rejected incoming connections, by `reason`: `tls`, `late`, `certificate`, `protocol`, `join` or `room`.
 pub const REFUSED_HANDSHAKES: &str = "anthill_cluster_refused_handshakes_total";
 
-/// Why connections do not become links.
+/// The values of the `reason` label.
 const REASONS: [&str; 6] = ["tls", "late", "certificate", "protocol", "join", "room"];
 
 /// Describes every metric of this crate to the installed recorder.
@@ -78,7 +78,8 @@ pub fn describe() {
     begin_at_zero();
 }
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Registers every series at zero. A counter that first appears with an event shows no increase, so its alert would not
+/// fire.
 fn begin_at_zero() {
     for class in [Class::Control, Class::Facts].map(word) {
         for direction in ["in", "out"] {
@@ -94,7 +95,6 @@ fn begin_at_zero() {
     gauge_fleet([0; 3], Timestamp(0));
 }
 
-/// The word for a class in labels.
 pub(crate) const fn word(class: Class) -> &'static str {
     match class {
         Class::Control => "control",
@@ -102,8 +102,8 @@ pub(crate) const fn word(class: Class) -> &'static str {
     }
 }
 
-/// Sets the gauges: links for control and for facts, nodes that are away, and the end of the certificate. When the links end all
-/// of them are 0, because alerts would go on for a fleet that the node has left.
+/// Sets the gauges for control links, facts links, unreachable nodes and certificate expiry. They are all reset to 0
+/// when the links stop, or alerts would keep firing for a fleet that the node has left.
 pub(crate) fn gauge_fleet([control, facts, away]: [usize; 3], certificate_ends: Timestamp) {
     for (class, count) in [(Class::Control, control), (Class::Facts, facts)] {
         gauge!(LINKS, "class" => word(class)).set(count as f64);
@@ -112,12 +112,11 @@ pub(crate) fn gauge_fleet([control, facts, away]: [usize; 3], certificate_ends: 
     gauge!(CERTIFICATE_END_SECONDS).set((certificate_ends.0 / 1000) as f64);
 }
 
-/// Tells how fast another node answers.
 pub fn peer_round_trip(peer: Arc<str>, time: Duration) {
     gauge!(PEER_ROUND_TRIP_SECONDS, "peer" => peer).set(time);
 }
 
-/// Counts a frame that has gone or come.
+/// Counts a sent or received frame.
 pub(crate) fn count_frame(class: Class, direction: &'static str, bytes: usize) {
     let class = word(class);
     counter!(FRAMES, "class" => class, "direction" => direction).increment(1);

@@ -1,10 +1,11 @@
-//! What a node knows of its fleet: members, certificates and revocations, in memory and in the file `members`.
+//! A node's records of its fleet: members, certificates and revocations, in memory and in the file `members`.
 //!
-//! Certificates and revocations only come to it. A certificate is remembered after its end, because what its key has signed is
-//! still read: of those that follow each other and say the same, the first one and the last.
+//! Certificates and revocations are only ever added. An expired certificate is retained, because facts signed with its
+//! key are still verified. Of consecutive certificates that grant the same rights, only the first and the last are
+//! retained.
 //!
-//! What a node says of itself is passed on by others with its signature. Else one node that lies could lead the rest to a wrong
-//! address, and keep two of them apart that have lost sight of each other.
+//! A node's description of itself is relayed with its signature. Otherwise one lying node could direct the rest to a
+//! wrong address, and keep two nodes that have lost contact from reconnecting.
 
 use std::cmp::Reverse;
 use std::mem;
@@ -19,33 +20,33 @@ use crate::authority::Enrolled;
 use crate::folder::Folder;
 use crate::revocation::Revocation;
 
-/// The file.
 const FILE: &str = "members";
 
-/// What the signature of a description is for.
+/// Domain separator for signatures of member descriptions.
 const SIGNED_FOR: &[u8] = b"anthill fleet member 1";
 
-/// A node as it describes itself to the others.
+/// The description that a node advertises to the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// For whom it works.
+    /// The tenants and groups that the node serves.
     pub card: PeerCard,
-    /// What its operator calls it.
+    /// The name that the operator gave the node.
     pub name: String,
-    /// Where it takes links, `HOST:PORT`.
+    /// The `HOST:PORT` at which the node accepts links.
     pub address: String,
-    /// The version of its program, followed by `+` and the commit where that is known.
+    /// The node's software version, followed by `+` and the commit if that is known.
     pub version: String,
-    /// Its certificate, DER.
+    /// The node's certificate in DER.
     #[serde(with = "serde_bytes")]
     pub certificate: Vec<u8>,
-    /// When its process began, in milliseconds since 1970: the newest description counts.
+    /// The start time of the node's process, in milliseconds since 1970. The description with the latest one wins.
     pub started: u64,
-    /// The signature of the node under what stands above but its card; empty where another one has described it.
+    /// The node's signature over its number and the fields above, except `card`. Empty if another node created the
+    /// description.
     #[serde(with = "serde_bytes", default)]
     pub signature: Vec<u8>,
-    /// Certificates that it has had for other keys or tenants: what it has signed with them is still read, also by
-    /// nodes that join later. The authority vouches for them, so any node may add one.
+    /// The node's earlier certificates for other keys or tenants. Facts signed under them must remain verifiable, even
+    /// for nodes that join later. The authority has signed them, so any node may add one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<ByteBuf>,
 }
@@ -61,11 +62,11 @@ impl Member {
         self.version.split_once('+').map(|(_, commit)| commit.to_owned())
     }
 
-    /// Most former certificates of one node that are passed on.
+    /// Maximum number of former certificates relayed per node.
     pub(crate) const FORMER_MAX: usize = 4;
 
-    /// Has certificates learned that the node may have had, and keeps those that say something else than the ones that are kept.
-    /// Answers whether there were any.
+    /// Verifies the `offered` certificates with `learn`, and adds the node's own to `former` unless they duplicate a
+    /// known grant. Returns whether any was added.
     pub(crate) fn keep_former(
         &mut self,
         mut offered: Vec<ByteBuf>,
@@ -87,12 +88,12 @@ impl Member {
         self.former.len() > before
     }
 
-    /// Has this node vouch for its own description.
+    /// Signs the description with this node's key.
     pub(crate) fn sign(&mut self, keys: &(impl Signatures + ?Sized)) {
         self.signature = keys.sign(&self.statement()).to_vec();
     }
 
-    /// Whether the node has said this of itself, with a key that no other one had replaced at a time.
+    /// Returns whether the node signed this description with a key that had not been superseded at time `at`.
     pub(crate) fn is_signed(&self, keys: &(impl Signatures + ?Sized), at: Timestamp) -> bool {
         let signature = <&[u8; 64]>::try_from(self.signature.as_slice());
         signature.is_ok_and(|signature| keys.is_signed((self.card.node, at), &self.statement(), signature))
@@ -110,29 +111,26 @@ impl Member {
     }
 }
 
-/// What is known. Fields are only ever added at the end, with a default.
+/// The known members, certificates and revocations. New fields must be appended, with a default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Records {
-    /// Nodes as they were last described.
+    /// The latest description of each node.
     pub(crate) members: Vec<Member>,
-    /// Nodes that do not belong to the fleet any more.
     pub(crate) revocations: Vec<Revocation>,
-    /// Certificates, those of each node in the order in which they were made.
+    /// The known certificates, with each node's in order of issue.
     pub(crate) enrolled: Vec<Enrolled>,
 }
 
 impl Records {
-    /// What lies in the folder.
     pub(crate) fn read(folder: &Folder) -> Result<Self, UserError> {
         Ok(folder.read_record(FILE)?.unwrap_or_default())
     }
 
-    /// Replaces what lies in the folder.
     pub(crate) fn write(&self, folder: &Folder) -> Result<(), UserError> {
         folder.write_record(FILE, self)
     }
 
-    /// Every node that was taken in, by its newest certificate. Nodes that were revoked are among them.
+    /// Returns the newest certificate of every node that has joined, including revoked nodes.
     pub(crate) fn nodes(&self) -> Vec<Enrolled> {
         let mut nodes = self.enrolled.clone();
         nodes.sort_by_key(|one| (one.node, Reverse(one.ends)));
@@ -140,37 +138,34 @@ impl Records {
         nodes
     }
 
-    /// Whether a node belongs to the fleet no longer.
     pub(crate) fn is_revoked(&self, node: u64) -> bool {
         self.revocations.iter().any(|revoked| revoked.node == node)
     }
 
-    /// Whether a node is refused that shows this certificate: it was revoked, or has got another one since.
+    /// Returns whether a certificate must be rejected, because its node was revoked or it has been superseded.
     pub(crate) fn refuses(&self, shown: &Enrolled) -> bool {
         self.is_revoked(shown.node) || self.successors(shown).next().is_some()
     }
 
-    /// The certificates of a node that no other one had replaced at a time.
+    /// Returns a node's certificates that had not been superseded at time `at`.
     pub(crate) fn in_force(&self, (node, at): (u64, Timestamp)) -> impl Iterator<Item = &Enrolled> {
         let of_node = self.enrolled.iter().filter(move |one| one.node == node);
         of_node.filter(move |one| self.successors(one).all(|later| later.made() > at))
     }
 
-    /// Certificates that take the place of this one: newer ones of its node for another key, because it has lost the old one,
-    /// which may be in other hands, or for other tenants.
+    /// Returns the certificates that supersede `shown`: newer ones of the same node for other tenants, or for another
+    /// key because the old one was lost and may be compromised.
     fn successors(&self, shown: &Enrolled) -> impl Iterator<Item = &Enrolled> {
         let others = self.enrolled.iter().filter(move |one| one.node == shown.node);
         others.filter(move |one| one.begins > shown.begins && !one.says_the_same(shown))
     }
 
-    /// Notes that a node was revoked.
     pub(crate) fn revoke(&mut self, revocation: Revocation) {
         if !self.is_revoked(revocation.node) {
             self.revocations.push(revocation);
         }
     }
 
-    /// Notes a certificate.
     pub(crate) fn learn(&mut self, shown: Enrolled) {
         if self.enrolled.contains(&shown) {
             return;
@@ -186,7 +181,7 @@ impl Records {
         }
     }
 
-    /// Notes certificates and revocations that are known elsewhere.
+    /// Adds the certificates and revocations of `other`.
     pub(crate) fn absorb(&mut self, other: &Self) {
         for revocation in &other.revocations {
             self.revoke(revocation.clone());

@@ -1,8 +1,8 @@
-//! Revocations: nodes to which no node of the fleet talks any more.
+//! Revocations, which permanently exclude a node from the fleet.
 //!
-//! The authority signs a revocation, so any node can pass it on. There is no way back: a node that is to return gets a new
-//! data directory, and with it a new number. Lists with an end, as authorities of the web publish them, were rejected: a
-//! node that was cut off would go on with an old one.
+//! The authority signs each revocation, so any node can relay it. It cannot be undone: a machine rejoins with a new
+//! data directory, and therefore a new node number. Revocation lists with an expiry time, as web authorities publish
+//! them, are not used, because a partitioned node would keep using an outdated one.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Timestamp;
@@ -11,15 +11,13 @@ use serde::{Deserialize, Serialize};
 use crate::authority::{Authority, AuthorityKey};
 use crate::tokens::refused;
 
-/// What the signature is for, so that none made for something else is taken for one.
+/// Domain separator for revocation signatures, so that no other signature can pass for one.
 const SIGNED_FOR: &[u8] = b"anthill fleet revocation 1";
 
-/// The word of the authority that a node belongs to the fleet no longer.
+/// The authority's signed statement that a node no longer belongs to the fleet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// The node's number.
     pub node: u64,
-    /// When it was revoked.
     pub at: Timestamp,
     /// The authority's signature.
     #[serde(with = "serde_bytes")]
@@ -27,7 +25,6 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    /// A new one.
     pub(crate) fn new(authority: &Authority, node: u64, at: Timestamp) -> Self {
         Self {
             node,
@@ -36,13 +33,12 @@ impl Revocation {
         }
     }
 
-    /// Whether the authority has signed it.
     pub(crate) fn is_of(&self, authority: AuthorityKey) -> bool {
         authority.has_signed(&signed(self.node, self.at), &self.signature)
     }
 }
 
-/// Refuses a revoked node, and says how its machine comes back.
+/// Builds the error for a revoked node, which explains how its machine can rejoin.
 pub(crate) fn for_good(node: u64) -> UserError {
     refused(format!(
         "the node {node:016x} was permanently revoked; its machine can join as a new node with a different `--data-dir`"

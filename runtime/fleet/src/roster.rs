@@ -1,8 +1,8 @@
-//! The authority and the members of a cluster's fleet, as rows of its database.
+//! The certificate authority and members of a cluster's fleet, stored as rows in its database.
 //!
-//! One row has the authority's key. Each node that ever joined has a row with its public keys, so its facts stay verifiable after it
-//! has left and after the authority was replaced. A node issues its own certificate and copies the rows into its folder, where
-//! [`Credentials`] finds them. The authority's key is never written there.
+//! One row has the authority's key. Each node that ever joined has a row with its public keys, so its facts stay
+//! verifiable after it has left and after the authority was replaced. A node issues its own certificate and copies the
+//! rows into its folder, from which [`Credentials`] loads them. The authority's key is never written to that folder.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -30,17 +30,19 @@ use crate::revocation::{Revocation, for_good};
 /// The name of the authority's row. A node's row is named by its number, in 16 hexadecimal digits.
 const AUTHORITY: &str = "authority";
 
-/// Rows that are read at once.
+/// Number of rows read per query.
 const PAGE_ROWS: usize = 1000;
 
-/// A certificate is replaced when this much of its time is left, well before the links would ask other nodes for one.
+/// A certificate is reissued when less than this time remains, well before the links would request a renewal from other
+/// nodes.
 const REISSUE_MS: u64 = RENEWAL_MS * 3 / 2;
 
 #[derive(Clone, Serialize, Deserialize)]
 struct AuthorityRow {
     /// The private key, as PEM.
     key: String,
-    /// Replaced authorities, and those of migrated data directories. Their members may join, but their certificates are rejected.
+    /// Keys of replaced authorities and of the authorities of migrated data directories. Their members may join, but
+    /// their certificates are rejected.
     former: Vec<AuthorityKey>,
 }
 
@@ -50,7 +52,7 @@ struct NodeRow {
     revoked: Option<Timestamp>,
 }
 
-/// The fleet of a cluster at one moment.
+/// A snapshot of a cluster's fleet.
 #[derive(Clone)]
 pub struct Roster {
     authority: Authority,
@@ -61,16 +63,12 @@ pub struct Roster {
     nodes: BTreeMap<u64, (u64, NodeRow)>,
 }
 
-/// A node of a cluster, and the folder of its credentials.
+/// Enrolls a cluster node in the fleet, and keeps its credentials folder up to date.
 #[derive(Clone)]
 pub struct Enrollment {
-    /// The folder.
     pub folder: PathBuf,
-    /// The node's number.
     pub node: u64,
-    /// The node's name.
     pub name: String,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -123,7 +121,6 @@ impl Roster {
             .collect()
     }
 
-    /// Returns whether a node was revoked.
     pub fn is_revoked(&self, node: u64) -> bool {
         self.nodes
             .get(&node)
@@ -156,8 +153,8 @@ impl Roster {
         }
     }
 
-    /// Copies the members and revocations of a fleet, so that its nodes can join the cluster. Its authority becomes the cluster's if
-    /// these credentials have its key and the cluster has none yet. It can be repeated.
+    /// Copies the members and revocations of a fleet, so that its nodes can join the cluster. Its authority becomes the
+    /// cluster's if these credentials have its key and the cluster has none yet. Idempotent.
     pub async fn import(control: &dyn ControlStore, credentials: &Credentials) -> Result<(), UserError> {
         let (key, records) = credentials.known();
         loop {
@@ -274,7 +271,8 @@ impl Enrollment {
         worked.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
     }
 
-    /// Returns the certificate that was just issued or the one in the folder if it is still good, and otherwise a new one.
+    /// Returns `issued`, or else the certificate in the folder, if it is still valid for long enough. Otherwise issues
+    /// a new one.
     fn certificate(
         &self,
         roster: &Roster,
@@ -316,7 +314,8 @@ impl Enrollment {
         if folder.read(CLUSTER)?.is_none() {
             folder.write(CLUSTER, &[])?;
         }
-        // The addresses of other nodes come from their cards, and the roster replaces a file that is damaged.
+        // Other nodes' addresses come from the cluster's list of live nodes, so a corrupt file can be rebuilt from the
+        // roster.
         let mut before = Records::read(&folder).unwrap_or_default();
         let is_installed =
             certificate_in(&folder, NODE_CERTIFICATE)?.is_some_and(|kept| *kept == *certificate);

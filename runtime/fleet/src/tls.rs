@@ -1,8 +1,8 @@
-//! TLS between nodes: version 1.3 alone, both sides with a certificate of the fleet.
+//! Mutual TLS 1.3 between nodes, with certificates from the fleet's authority.
 //!
-//! Certificates are checked here and not by the rules of the web, which `rustls` brings: those know chains, names and lists
-//! that a fleet does not have, and no revocation that counts at once. What is wrong with a certificate goes to the other
-//! side as an alert, so that operators read the same on both.
+//! Certificates are verified here instead of by the web PKI rules of `rustls`, which involve chains, names and lists
+//! that a fleet does not have, and lack immediate revocation. A certificate error is sent to the peer as an alert, so
+//! that the operators of both nodes see the same reason.
 
 use std::fmt;
 use std::io;
@@ -26,23 +26,23 @@ use rustls::{
 use crate::authority::{AuthorityKey, NODE_NAME, fingerprint};
 use crate::records::Records;
 
-/// The protocol of a node that joins, which has no certificate yet.
+/// The ALPN protocol for a joining node, which has no certificate yet.
 pub(crate) const JOIN: &[u8] = b"anthill-join/1";
 
-/// Why a link ends of a node that has not heard yet that it was revoked.
+/// Close reason: the peer rejects this node as revoked, before this node has received the revocation.
 pub(crate) const SAYS_REVOKED: &str = "the other node says that this one was revoked";
 
-/// What a link carries. Each class has connections of its own, so none waits behind another.
+/// The kind of traffic on a link. Each class has its own connections, so that neither blocks the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
-    /// Members, revocations, questions and answers.
+    /// Members, revocations, requests and responses.
     Control,
-    /// The exchange of facts.
+    /// Gossip messages.
     Facts,
 }
 
 impl Class {
-    /// Its name in ALPN.
+    /// Returns the ALPN protocol name.
     pub(crate) const fn protocol(self) -> &'static [u8] {
         match self {
             Self::Control => b"anthill-control/1",
@@ -51,26 +51,26 @@ impl Class {
     }
 }
 
-/// The name under which every node is reached. Who it is, its certificate says.
+/// Returns the server name that all nodes share. A node's identity comes from its certificate.
 pub(crate) fn server_name() -> ServerName<'static> {
     host(NODE_NAME)
 }
 
-/// One of the names in certificates, as TLS asks for it.
+/// Converts one of the certificates' DNS names to a TLS server name.
 pub(crate) fn host(name: &'static str) -> ServerName<'static> {
     ServerName::try_from(name).expect("it is the name of a host")
 }
 
-/// Whose certificates are believed.
+/// Determines which certificates are accepted.
 #[derive(Debug)]
 pub(crate) enum Trust {
-    /// Those of this authority, without nodes that were revoked.
+    /// Certificates from this authority, unless revoked or superseded.
     Fleet(AuthorityKey, Arc<Mutex<Records>>),
-    /// Those of the authority with this fingerprint, whose certificate the other side shows as well.
+    /// Certificates from the authority with this fingerprint, whose own certificate the peer must also present.
     Pinned(String),
 }
 
-/// Checks the certificate of the other side.
+/// Verifies the peer's certificate.
 #[derive(Debug)]
 struct Verifier {
     trust: Trust,
@@ -156,7 +156,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 impl ClientCertVerifier for Verifier {
-    /// A node that joins has none. Everything else asks who is there.
+    /// A joining node has no certificate. All other connections are identified after the handshake.
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -198,7 +198,7 @@ impl ClientCertVerifier for Verifier {
     }
 }
 
-/// The time of the node, for `rustls`.
+/// Adapts the node's clock to `rustls`.
 struct NodeTime(Arc<dyn Clock>);
 
 impl fmt::Debug for NodeTime {
@@ -213,10 +213,10 @@ impl TimeProvider for NodeTime {
     }
 }
 
-/// A certificate with those behind it, and its key.
+/// A certificate chain and its private key.
 pub(crate) type Shown = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// How links are accepted, and nodes that join.
+/// Builds the server configuration for links and joins.
 pub(crate) fn server(
     trust: Trust,
     (chain, key): Shown,
@@ -231,12 +231,12 @@ pub(crate) fn server(
         .with_single_cert(chain, key)?;
     let protocols = [Class::Control.protocol(), Class::Facts.protocol(), JOIN];
     config.alpn_protocols = protocols.map(<[u8]>::to_vec).into();
-    // A session that is taken up again would show no certificate, and a revoked node could come back with it.
+    // A resumed session presents no certificate, so a revoked node could use one to reconnect.
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
-/// How another node is reached for a protocol; a node that joins shows nothing.
+/// Builds the client configuration for a protocol. `shown` is `None` for a joining node.
 pub(crate) fn client(
     trust: Trust,
     shown: Option<Shown>,
@@ -258,7 +258,7 @@ pub(crate) fn client(
     Ok(config)
 }
 
-/// Why a connection has failed, in words for the operator of this node.
+/// Describes a connection error for this node's operator.
 pub(crate) fn explain(error: &io::Error) -> String {
     match tls_error(error) {
         Some(Error::InvalidCertificate(flaw)) => flaw_in_words(flaw),
@@ -279,7 +279,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
     }
 }
 
-/// What is wrong with the certificate of the other node, where a connection has failed for that.
+/// Returns the error in the peer's certificate, if that is why the connection failed.
 pub(crate) fn flaw_of(error: &io::Error) -> Option<&CertificateError> {
     match tls_error(error) {
         Some(Error::InvalidCertificate(flaw)) => Some(flaw),
@@ -291,7 +291,7 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref().and_then(|inner| inner.downcast_ref())
 }
 
-/// What is wrong with the certificate of another node.
+/// Describes an error in the peer's certificate.
 pub(crate) fn flaw_in_words(flaw: &CertificateError) -> String {
     match flaw {
         CertificateError::NotValidYetContext { time, not_before } => format!(

@@ -1,9 +1,9 @@
-//! Join tokens: `anthill_join_ID_SECRET_AUTHORITY`, each good for one node and for a short time.
+//! Join tokens of the form `anthill_join_ID_SECRET_AUTHORITY`, each valid for one node and for a short time.
 //!
-//! The last part is the fingerprint of the authority's certificate, so a node that joins knows whom it can trust before it
-//! tells the secret. Of the secret only a hash is kept, in a file of its own for each token. There the node is noted that has
-//! used it, before it gets its certificate: where that is lost on the way, the same node may ask again. Rejected: to remove the
-//! file, with which a connection that breaks costs the operator a new token.
+//! The last part is the fingerprint of the authority's certificate, so a joining node can authenticate the server
+//! before revealing the secret. Only a hash of the secret is stored, in one file per token. The node that uses the
+//! token is recorded in that file before it gets its certificate, so the same node can retry if the response is lost.
+//! The file is not removed on use, because a broken connection would then cost the operator a new token.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,27 +17,24 @@ use serde::{Deserialize, Serialize};
 use crate::authority::{fingerprint, random};
 use crate::folder::Folder;
 
-/// How every token begins.
 const PREFIX: &str = "anthill_join_";
 
-/// The folder of their files.
+/// The subdirectory that holds the token files.
 const FOLDER: &str = "tokens";
 
-/// How long a token's file stays behind its end, so that a node that comes late is told why it is refused.
+/// Time for which a token's file is retained after expiry, so that a late node learns why it is rejected.
 const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// A token as it is typed. It has no `Debug`, so no log can hold its secret.
+/// A parsed join token. It does not implement `Debug`, so that its secret cannot be logged.
 pub(crate) struct Token {
-    /// Its name, which is no secret.
+    /// Not secret.
     pub(crate) id: String,
-    /// What a node shows for it.
     pub(crate) secret: String,
-    /// The fingerprint of the fleet's authority.
     pub(crate) authority: String,
 }
 
 impl Token {
-    /// The token of this text; nothing where it has another form.
+    /// Parses a token, or returns `None` if it is malformed.
     pub(crate) fn read(text: &str) -> Option<Self> {
         let mut parts = text.trim().strip_prefix(PREFIX)?.split('_');
         let mut part = |digits: usize| {
@@ -55,41 +52,42 @@ impl Token {
     }
 }
 
-/// For whom a node may work that joins.
+/// The tenants and groups that a join token lets a node serve.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rights {
-    /// The tenants; none for all, or for those that it has already.
+    /// If empty, a known node retains its tenants and a new node may serve all.
     pub tenants: BTreeSet<TenantId>,
-    /// The groups of these tenants: the node gets what is shared with them.
+    /// The groups of `tenants`. The node receives the facts that are shared with them.
     pub groups: BTreeSet<u32>,
 }
 
-/// The number and the key of a node that has a token.
+/// The number and public key of the node that uses a token.
 pub(crate) type Holder = (u64, [u8; 32]);
 
-/// What is kept of a token.
+/// The stored form of a join token.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Kept {
     hash: [u8; 32],
     ends: Timestamp,
-    /// The node that may come back with another key.
+    /// The node that may rejoin with a different key.
     pub(crate) node: Option<u64>,
-    /// The node that has used it.
+    /// The node that has used the token.
     #[serde(default)]
     holder: Option<Holder>,
-    /// The tenants for which the node may work; none where the token says nothing of it.
+    /// The tenants that the node may serve. Empty if the token does not specify any.
     #[serde(default)]
     pub(crate) tenants: BTreeSet<TenantId>,
-    /// The groups of these tenants.
+    /// The groups of `tenants`.
     #[serde(default)]
     pub(crate) groups: BTreeSet<u32>,
 }
 
-/// The tokens of a fleet, on the node that keeps its authority.
+/// The fleet's join tokens, stored on the authority node.
 pub(crate) struct Tokens<'a>(pub(crate) &'a Folder);
 
 impl Tokens<'_> {
-    /// Makes one that holds until `ends`, and answers its text. `node` may come back with another key.
+    /// Creates a token that is valid until `ends`, and returns its text. `node` may use it to rejoin with a different
+    /// key.
     pub(crate) fn create(
         &self,
         authority: &[u8],
@@ -114,7 +112,7 @@ impl Tokens<'_> {
         Ok(format!("{PREFIX}{id}_{secret}_{}", fingerprint(authority)))
     }
 
-    /// The token that a node shows, if it holds for that node.
+    /// Looks up a token, and checks that it is valid for `holder`.
     pub(crate) fn find(
         &self,
         id: &str,
@@ -122,7 +120,7 @@ impl Tokens<'_> {
         holder: Holder,
         now: Timestamp,
     ) -> Result<Kept, UserError> {
-        // It becomes the name of a file.
+        // The id becomes a file name, so validate it first.
         let kept: Option<Kept> = if is_hex(id, 16) {
             self.0.read_record(&file(id))?
         } else {
@@ -144,13 +142,14 @@ impl Tokens<'_> {
         Ok(kept)
     }
 
-    /// Has a token hold for this node alone, durably.
+    /// Durably restricts a token to `holder`.
     pub(crate) fn use_up(&self, id: &str, mut token: Kept, holder: Holder) -> Result<(), UserError> {
         token.holder = Some(holder);
         self.0.write_record(&file(id), &token)
     }
 
-    /// Removes files of old tokens. One that cannot be removed takes a little room, and holds no longer all the same.
+    /// Removes the files of long-expired tokens. Errors are ignored, because a leftover file is small and its token is
+    /// invalid anyway.
     fn forget(&self, now: Timestamp) {
         for entry in fs::read_dir(self.0.path(FOLDER)).into_iter().flatten().flatten() {
             let name = format!("{FOLDER}/{}", entry.file_name().display());
@@ -162,7 +161,7 @@ impl Tokens<'_> {
     }
 }
 
-/// A node is not taken in, for this reason.
+/// Builds the error for a rejected join.
 pub(crate) fn refused(reason: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::JOIN_REFUSED, reason)
 }

@@ -26,7 +26,7 @@ use crate::limits::{self, MEMORY_BYTES_MAX, MIB, Result, WALL_PER_CPU, damaged};
 const TEXT: (&str, Parser) = ("--extract-document-text", document::extract);
 const CELLS: (&str, Parser) = ("--extract-workbook-cells", crate::office::read_cells);
 
-/// The longest wait for a child to start and to accept the file.
+/// Maximum time for a child to start and to accept the file.
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 
 const STACK_BYTES: usize = 16 * MIB;
@@ -44,7 +44,6 @@ type Parser = fn(&str, &[u8]) -> Result<Extracted>;
 pub struct ChildExtractor;
 
 impl ChildExtractor {
-    /// Creates the extractor.
     pub const fn new() -> Self {
         Self
     }
@@ -79,7 +78,8 @@ fn in_child((flag, parser): (&str, Parser), path: &str, bytes: &[u8]) -> Result<
     )
 }
 
-/// Lets [`ChildExtractor`] start this executable as its child. Call it first in `main`, with the process's arguments.
+/// Allows [`ChildExtractor`] to start this executable as its child. Call it first in `main`, with the process's
+/// arguments.
 ///
 /// Returns `None` in an ordinary process, and the exit code in a child.
 pub fn extract_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
@@ -115,7 +115,7 @@ fn supervise(command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> R
     })
 }
 
-/// Runs one child. The outer error is the machine's fault, and the inner one the document's.
+/// Runs one child. The outer error is a failure of the machine, and the inner one a problem with the document.
 fn run(mut command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> io::Result<Result<Extracted>> {
     let (mut channel, theirs) = UnixStream::pair()?;
     channel.set_read_timeout(Some(START_TIMEOUT))?;
@@ -128,7 +128,7 @@ fn run(mut command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> io:
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()?;
-    // The command holds the child's end of the socket.
+    // Close this process's copy of the child's end of the socket, which the command holds.
     drop(command);
     let response = channel
         .read_exact(&mut [0])
@@ -186,7 +186,8 @@ fn serve(cpu_seconds: u64, parser: Parser) -> io::Result<()> {
     io::copy(&mut channel, &mut io::sink()).map(drop)
 }
 
-/// Lowers a limit, unless it is lower already. The hard CPU limit stays, so that the kernel sends `SIGXCPU` and not `SIGKILL`.
+/// Lowers a resource limit, unless it is already lower. The hard CPU limit is unchanged, so that the kernel sends
+/// `SIGXCPU` and not `SIGKILL`.
 fn lower(resource: Resource, value: u64) -> io::Result<()> {
     let before = getrlimit(resource);
     let current = Some(before.current.map_or(value, |current| current.min(value)));

@@ -14,7 +14,7 @@ pub(crate) fn extract(path: &str, bytes: &[u8]) -> Result<Extracted> {
     read(kind, path, bytes, &mut Budget::new(UNPACKED_BYTES_MAX))
 }
 
-/// Reads a document or an attachment. A panic fails only this one.
+/// Reads a document or an attachment. A panic fails only this file.
 fn read(kind: Kind, path: &str, bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
     let run = AssertUnwindSafe(|| match kind {
         Kind::Pdf => pdf::read(bytes, budget),

@@ -9,13 +9,13 @@ const OFFICE_EXTENSIONS: &[&str] = &[
     "docx", "docm", "dotx", "dotm", "xlsx", "xlsm", "xltx", "xltm", "pptx", "pptm", "ppsx", "ppsm", "potx",
     "potm", "ods", "xls", "doc", "ppt",
 ];
-/// Document formats that have no reader.
+/// Extensions of document formats that are not supported.
 const UNREAD_EXTENSIONS: &[&str] = &[
     "odt", "ott", "odp", "odg", "epub", "mobi", "msg", "pst", "pages", "numbers", "xlsb", "xps", "wpd", "one",
 ];
 const MAIL_EXTENSIONS: &[&str] = &["eml", "mbox", "mbx", "mht", "mhtml"];
 
-/// Headers that only software writes. A memo that someone typed has none of them.
+/// Headers that only mail software writes, which distinguish an email from a typed memo.
 const TRANSPORT_HEADERS: &[&str] = &[
     "mime-version",
     "message-id",
@@ -35,11 +35,9 @@ pub(crate) enum Kind {
     Package,
     /// A compound file: an old or encrypted Office file.
     Compound,
-    /// A message or a mailbox.
     Mail,
     /// A binary file that is named like a document but has no known signature.
     Unknown,
-    /// A document in a format that has no reader.
     Unread,
 }
 
@@ -121,7 +119,7 @@ pub(crate) fn header_name(line: &[u8]) -> Option<String> {
 }
 
 fn is_mail(extension: &str, bytes: &[u8]) -> bool {
-    // `git format-patch` writes mail, but its lines are code.
+    // `git format-patch` writes emails, but their content is code.
     if ["patch", "diff"].contains(&extension) {
         return false;
     }

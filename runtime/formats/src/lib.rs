@@ -1,4 +1,5 @@
-//! Text extraction from PDF, Office and mail files, in a child process with memory and time limits, and the writing of tables. Storage formats are in `store`.
+//! Extracts text from PDF, Office and email files in a child process with memory and time limits, and writes tables.
+//! Storage formats are in `store`.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 

@@ -4,28 +4,29 @@ use anthill_contracts::job::document::SkipReason;
 
 pub(crate) const MIB: usize = 1 << 20;
 
-/// Unpacked size of a document, with its attachments.
+/// Maximum unpacked size of a document, including its attachments.
 pub(crate) const UNPACKED_BYTES_MAX: usize = 256 * MIB;
 
 /// Unpacked size up to which a zip entry or PDF stream may have any compression ratio.
 pub(crate) const ANY_RATIO_BYTES_MAX: usize = 32 * MIB;
 
-/// Compression ratio of a larger entry or stream.
+/// Maximum compression ratio of a larger entry or stream.
 const RATIO_MAX: usize = 100;
 
-/// Entries of a zip container.
+/// Maximum number of entries in a zip container.
 pub(crate) const ENTRIES_MAX: usize = 20_000;
 
-/// Size of the extracted text.
+/// Maximum size of the extracted text.
 pub(crate) const TEXT_BYTES_MAX: usize = 64 * MIB;
 
-/// Levels of messages within messages.
+/// Maximum nesting depth of email messages.
 pub(crate) const MESSAGE_DEPTH_MAX: usize = 8;
 
-/// Data segment of the child process. The allocator reserves half of it at startup, and then allocates from that half.
+/// Maximum data segment size of the child process. The allocator reserves half of it at startup, and then allocates
+/// from that half.
 pub(crate) const MEMORY_BYTES_MAX: u64 = 2 << 30;
 
-/// Ratio of the wall-clock timeout to the CPU limit, which leaves room for a loaded machine.
+/// Ratio of the wall-clock timeout to the CPU limit, which allows for a loaded machine.
 pub(crate) const WALL_PER_CPU: u64 = 5;
 
 pub(crate) type Result<T, E = SkipReason> = std::result::Result<T, E>;
@@ -47,7 +48,7 @@ pub(crate) fn damaged<E>(_: E) -> SkipReason {
     SkipReason::Damaged
 }
 
-/// The bytes that may still be produced.
+/// The number of bytes that may still be produced.
 pub(crate) struct Budget(usize);
 
 impl Budget {

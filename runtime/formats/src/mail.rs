@@ -1,4 +1,4 @@
-//! Reads messages and mailboxes: the main headers, the body once, and the attachments.
+//! Reads email messages and mailboxes: the main headers, one version of the body, and the attachments.
 
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::ports::extractor::{Extracted, Part};
@@ -16,7 +16,7 @@ mod transfer;
 #[cfg(test)]
 mod tests;
 
-/// Levels of multiparts within one message.
+/// Maximum nesting depth of multiparts within one message.
 const PART_DEPTH_MAX: usize = 32;
 
 /// Reads an attachment that is not a message.
@@ -25,7 +25,7 @@ pub(crate) type ReadDocument = fn(Kind, &str, &[u8], &mut Budget) -> Result<Extr
 struct Reader<'a> {
     read_document: ReadDocument,
     budget: &'a mut Budget,
-    /// The messages that enclose the current one.
+    /// The number of messages that enclose the current one.
     depth: usize,
 }
 
@@ -210,7 +210,7 @@ fn write_headers(message: &Message, text: &mut Text) -> Result<()> {
         (HeaderName::To, message.to().map(addresses)),
         (HeaderName::Cc, message.cc().map(addresses)),
         (HeaderName::Date, date),
-        // Again, because a program that reads only the passages does not see headings.
+        // Repeat the subject, because a program that reads only the passages does not see headings.
         (HeaderName::Subject, message.subject().map(str::to_owned)),
     ];
     let line = |(name, value): (HeaderName, Option<String>)| {

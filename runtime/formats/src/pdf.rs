@@ -1,4 +1,4 @@
-//! Reads the pages of a PDF file. A page that cannot be read is named in the text, and the others are kept.
+//! Reads the pages of a PDF file. An unreadable page is reported in the text, and the other pages are still read.
 
 use std::panic::{self, AssertUnwindSafe};
 
@@ -27,9 +27,10 @@ pub(crate) mod tests;
 /// Area in square points above which an image may be a scanned page: a third of A4.
 const SCAN_AREA_MIN: f64 = 165_000.0;
 
-/// Letters and digits that a scanner may stamp on a page, such as its number.
+/// Maximum number of letters and digits that a scanner stamps on a page, such as its number.
 const STAMP_LETTERS_MAX: usize = 20;
-/// A longer stamp on a page that is all image, such as a court's filing line, has this many pieces of text of this size.
+/// Limits on the number and font size of the fragments in a longer stamp on a full-page image, such as a court's filing
+/// line.
 const STAMP_FRAGMENTS_MAX: usize = 5;
 const STAMP_SIZE_MAX: f64 = 12.5;
 
@@ -38,7 +39,7 @@ pub(crate) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
     let mut interpreter = Interpreter::new(&document, budget);
     let mut layout = Layout::default();
     let mut text = Text::default();
-    // Why there is no text, until a page has some.
+    // The skip reason to return; `None` once a page has text.
     let mut failure = Some(SkipReason::Empty);
     for (page, number) in file::pages(&document).into_iter().zip(1..) {
         let run = AssertUnwindSafe(|| interpreter.page(page.ok_or(SkipReason::Damaged)?));

@@ -3,7 +3,7 @@
 use crate::limits::{Budget, Result};
 use crate::text::{Block, one_line};
 
-/// Columns that one cell can span.
+/// Maximum number of columns that one cell can span.
 pub(crate) const SPAN_MAX: usize = 256;
 
 /// Precedes a table whose header is only assumed.
@@ -17,11 +17,11 @@ pub(crate) enum Cell {
     Above,
 }
 
-/// The texts of a row. `None` is merged with the cell to its left.
+/// The cell texts of a row. `None` is a cell that is merged with the one to its left.
 pub(crate) type Row = Vec<Option<String>>;
 
-/// Returns a table's titles, the table, and the tables nested in it. A single row or column only arranges its content.
-/// `marks_header` says whether the file marks its first row as a header.
+/// Returns a table's titles, the table, and the tables nested in it. A table with a single row or column is treated as
+/// layout and flattened. `marks_header` is true if the file marks the first row as a header.
 pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Budget) -> Result<Vec<Block>> {
     if cells.len() < 2 || cells.iter().all(|row| row.len() < 2) {
         return Ok(flatten(cells));
@@ -34,7 +34,7 @@ pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Bud
             let text = match cell {
                 Cell::Content(blocks) => Some(text_of(blocks, &mut nested)),
                 Cell::Left => None,
-                // Each row must be complete by itself.
+                // Repeat the text, so that each row is self-contained.
                 Cell::Above => rows
                     .last()
                     .and_then(|above| above.get(column)?.as_deref().map(one_line)),
@@ -72,7 +72,8 @@ pub(crate) fn blocks(cells: Vec<Vec<Cell>>, marks_header: bool, budget: &mut Bud
     Ok(blocks)
 }
 
-/// Whether nothing in a table's text tells its first row from data: no column has digits in most rows, under a label.
+/// Whether a table's first row cannot be distinguished from data, because no column has a label above cells that mostly
+/// contain digits.
 pub(crate) fn is_header_doubtful(rows: &[Vec<String>]) -> bool {
     let [first, rest @ ..] = rows else { return false };
     let has_digits = |cell: &String| cell.contains(char::is_numeric);
@@ -87,8 +88,8 @@ pub(crate) fn is_header_doubtful(rows: &[Vec<String>]) -> bool {
     !rest.is_empty() && !first.iter().enumerate().any(is_label)
 }
 
-/// Whether a table has no header: its rows are labels with their values, or every column of numbers starts with one too. Years,
-/// dates and steps such as 1, 2, 3 name columns.
+/// Whether a table has no header: its rows are labels with their values, or every numeric column also starts with a
+/// number. Years, dates and sequences such as 1, 2, 3 count as column names.
 pub(crate) fn starts_with_data(rows: &[Vec<String>]) -> bool {
     let [first, second, ..] = rows else { return false };
     let is_number = |cell: &str| cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);
@@ -176,7 +177,7 @@ fn text_of(blocks: Vec<Block>, nested: &mut Vec<Block>) -> String {
         match block {
             Block::Paragraph(text) if text == DOUBTFUL_HEADER => nested.push(Block::Paragraph(text)),
             Block::Heading(_, text) | Block::Paragraph(text) => texts.push(text),
-            // A row is read by itself, so it also gets the nested table's text.
+            // Each row is read on its own, so it also includes the nested table's text.
             Block::Table(rows) => {
                 let lines: Vec<String> = rows.iter().map(|row| one_line(&row.join(", "))).collect();
                 texts.push(lines.join("; "));

@@ -9,10 +9,10 @@ use rust_xlsxwriter::{Format, Workbook};
 /// The number of digits that a spreadsheet keeps.
 const DIGITS_MAX: usize = 15;
 
-/// A file that is being written.
+/// A streaming writer for a table file.
 pub struct TableWriter {
     file: TableFile,
-    /// The finished bytes that have not been taken.
+    /// Output that has not been taken yet.
     bytes: Vec<u8>,
     format: TableFormat,
     names: Vec<String>,
@@ -56,7 +56,6 @@ impl TableWriter {
         Ok(writer)
     }
 
-    /// Adds a row.
     pub fn push(&mut self, cells: &[Cell]) -> Result<(), UserError> {
         self.write(cells).map_err(|error| {
             invalid(format!(
@@ -128,7 +127,7 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Takes the bytes that are finished.
+    /// Takes the output that is complete so far.
     pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.bytes)
     }
@@ -147,7 +146,7 @@ impl TableWriter {
     }
 }
 
-/// Whether a spreadsheet would evaluate a cell of a CSV file. A signed number is no formula.
+/// Whether a spreadsheet would evaluate a CSV cell as a formula. A signed number is not a formula.
 fn is_formula(text: &str) -> bool {
     let text = text.trim_start();
     let is_number = || {
@@ -158,7 +157,7 @@ fn is_formula(text: &str) -> bool {
     text.starts_with(['=', '@']) || text.starts_with(['+', '-']) && !is_number()
 }
 
-/// Returns a cell's text without the apostrophe that keeps it from being a formula.
+/// Returns a cell's text without the apostrophe that escapes a formula.
 pub fn unescaped(text: &str) -> &str {
     text.strip_prefix('\'')
         .filter(|rest| is_formula(rest))

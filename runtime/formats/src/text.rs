@@ -7,24 +7,24 @@ use crate::limits::{Result, TEXT_BYTES_MAX};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Block {
-    /// A level from 1, and the text.
+    /// A 1-based level, and the text.
     Heading(usize, String),
     Paragraph(String),
     /// The header, then the other rows.
     Table(Vec<Vec<String>>),
 }
 
-/// Extracted text under construction.
+/// A builder for extracted text and its locations.
 #[derive(Default)]
 pub(crate) struct Text {
     extracted: Extracted,
-    /// The part that starts with the next text.
+    /// The location of the next text that is written.
     part: Option<Part>,
     is_in_table: bool,
 }
 
 impl Text {
-    /// Starts a part at the next text. A part without text leaves no location.
+    /// Sets the location of the next text that is written. A part without text gets no location.
     pub(crate) fn locate(&mut self, part: Part) {
         self.part = Some(part);
     }
@@ -75,7 +75,7 @@ impl Text {
         self.push(separator, "| ", &(cells[..=last].join(" | ") + " |"))
     }
 
-    /// Tells the reader that a part of the document is missing from the text.
+    /// Writes a note that a part of the document is missing from the text.
     pub(crate) fn unread(&mut self, what: &str, reason: SkipReason) -> Result<()> {
         self.paragraph(&unread_note(what, reason))
     }
@@ -150,7 +150,7 @@ impl Text {
     }
 }
 
-/// Returns the paragraph that stands for a part which was not read.
+/// Returns the placeholder paragraph for a part that was not read.
 pub(crate) fn unread_note(what: &str, reason: SkipReason) -> String {
     one_line(&format!("[{what} was not read: {}.]", reason.words()))
 }
@@ -199,7 +199,7 @@ pub(crate) fn raised(text: &str) -> String {
     text.chars().map(raise).collect()
 }
 
-/// Appends text that is struck through, between `~~` marks. It extends such text directly before it.
+/// Appends struck-through text between `~~` marks, merging it with any struck-through text directly before it.
 pub(crate) fn push_struck(line: &mut String, text: &str) {
     match line.strip_suffix("~~") {
         _ if text.trim().is_empty() => return line.push_str(text),
@@ -209,7 +209,7 @@ pub(crate) fn push_struck(line: &mut String, text: &str) {
     line.extend([text, "~~"]);
 }
 
-/// Returns the text as it is written in a cell.
+/// Formats text for a table cell: on one line, with `|` replaced.
 pub(crate) fn cell_text(text: &str) -> String {
     let line = one_line(text);
     if line.contains('|') {

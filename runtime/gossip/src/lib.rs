@@ -1,14 +1,15 @@
-//! Replication of facts between nodes, as a state machine without sockets, clock or threads.
+//! The gossip protocol that replicates facts between nodes, as a state machine without sockets, clock or threads.
 //!
-//! New facts are pushed to every peer at once. In each round a node also pulls what it lacks by version, oldest first, and a node that
-//! is far behind pulls again without waiting for the next round. Hashes over ranges find what versions hide, such as an entry lost on
-//! disk; they are compared when a peer joins, and then once a minute. Pushing alone would lose facts, pulling alone would delay them,
-//! and one snapshot would block both ends.
+//! New facts are pushed to every peer at once. In each round a node also pulls what it lacks by version, oldest first,
+//! and a node that is far behind pulls again without waiting for the next round. Range hashes find differences that
+//! versions do not reveal, such as an entry lost on disk; they are compared when a peer joins, and then once a minute.
+//! Pushing alone would lose facts, pulling alone would delay them, and a single snapshot would block both ends.
 //!
-//! Nodes of a fleet sign their facts. Without keys, as in experiments, the sender is trusted. Messages, and bytes per peer and per
-//! origin, are limited, so a slow peer costs the others nothing. Invalid input is counted and never stops the machine.
+//! Nodes of a fleet sign their facts. Without keys, as in experiments, the sender is trusted. Message sizes, and bytes
+//! per peer and per origin, are limited, so a slow peer does not affect the others. Invalid input is counted and never
+//! stops the state machine.
 //!
-//! It may depend on `contracts` and `signals`.
+//! This crate may depend on `contracts` and `signals`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,51 +36,52 @@ pub use self::outgoing::{Outgoing, Pending};
 pub use self::peers::Peer;
 pub use self::signing::{Refused, sign};
 
-/// No longer message is looked at.
+/// Maximum size of a received message. Larger messages are rejected unread.
 pub const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
-/// The short form is for counts no further apart than its one byte tells, with some room.
+/// Maximum difference between two sequence numbers for which the short form is used. Its single byte allows 127; this
+/// leaves a margin.
 const SHORT_FORM_GAP: u64 = 100;
 
-/// Most streams that are followed of which this node gets a part only. A peer can invent any number of them.
+/// Maximum number of partially replicated streams to track. Without a limit, a peer could invent any number of them.
 const PARTIAL_STREAMS_MAX: usize = 4096;
 
 /// Peers per tenant that a node compares hashes with after they join: the next ones that serve the tenant, in a ring
 /// ordered by node number.
 const NEIGHBOURS: usize = 4;
 
-/// How far ahead of the clock a stream may have come, in milliseconds: see [`count_at_start`]. A clock that is a year behind
-/// has no links.
+/// Maximum lead of a stream's sequence number over the local clock, in milliseconds; see [`count_at_start`]. A node
+/// whose clock is a year behind cannot establish links anyway.
 const COUNT_AHEAD_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1000;
 
-/// What a machine is told once.
+/// Settings of the [`Gossip`] state machine.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
-    /// This node, as its peers know it.
+    /// This node, as its peers see it.
     pub me: Peer,
-    /// Decides which peers are asked; equal seeds, equal runs.
+    /// Seed for peer selection and jitter. Equal seeds give equal runs.
     pub seed: u64,
-    /// Peers that are asked in a round; one more or two where many messages are lost.
+    /// Number of peers to pull from per round. One or two are added when many messages are lost.
     pub fanout: usize,
-    /// Peers that fresh facts are pushed to.
+    /// Number of peers that new facts are pushed to.
     pub push_fanout: usize,
-    /// Most bytes of facts in one message.
+    /// Maximum bytes of facts in one message.
     pub message_bytes: usize,
-    /// Most bytes sent to one peer between two rounds; pushes and answers beyond are left to later rounds.
+    /// Maximum bytes sent to one peer per round. Pushes and replies beyond that are left to later rounds.
     pub peer_bytes: usize,
-    /// Rounds between two checks of hashes.
+    /// Number of rounds between two hash comparisons.
     pub tree_rounds: u64,
-    /// The same as long as there are neighbours that have come and were not checked yet.
+    /// Number of rounds between two hash comparisons while newly joined neighbours remain unchecked.
     pub first_tree_rounds: u64,
-    /// Bytes of one origin's facts that are taken at a stretch.
+    /// Burst size of the per-origin rate limit on received facts.
     pub burst_bytes: usize,
-    /// Bytes of one origin's facts that are taken per round, on average.
+    /// Average bytes of one origin's facts that are accepted per round.
     pub origin_bytes: usize,
 }
 
 impl Config {
-    /// The usual numbers, for a fleet whose nodes all know each other: rounds of a quarter of a second, in which one peer
-    /// is asked, fresh facts for everybody, a check of hashes each minute.
+    /// Returns the defaults for a full mesh: one pull per round (about 250 ms), new facts pushed to every peer, and one
+    /// hash comparison per minute.
     pub fn new(me: Peer, seed: u64) -> Self {
         Self {
             me,
@@ -96,26 +98,26 @@ impl Config {
     }
 }
 
-/// A message to carry.
+/// An encoded message for a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Send {
-    /// The peer.
+    /// The peer's node number.
     pub to: u64,
-    /// The message.
     pub bytes: Vec<u8>,
 }
 
-/// What a call of the machine leads to.
+/// The result of one step of the [`Gossip`] state machine.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Output {
-    /// Messages to carry; one that is lost costs time and nothing else. Where a disk keeps the facts, [`Outgoing`] says when.
+    /// Messages to send. Losing one only delays replication. If facts are stored on disk, [`Outgoing`] decides when the
+    /// messages may be sent.
     pub sends: Vec<Send>,
-    /// Facts that were not held yet, and those written because of them, to be kept. What this node has written is pushed
-    /// by [`Gossip::on_fresh`] like everything else.
+    /// Facts to persist: received facts that were new to the replica, and facts that this node wrote in response. The
+    /// latter are pushed by [`Gossip::on_fresh`] like any other local fact.
     pub news: Vec<Fact>,
     /// Origins that were found to have written two values under one stamp.
     pub offenders: BTreeSet<Origin>,
-    /// How much was refused, by why.
+    /// Number of rejected facts and messages, by reason.
     pub refused: BTreeMap<Refused, u64>,
 }
 
@@ -127,81 +129,74 @@ impl Output {
     }
 }
 
-/// Counters since the machine was made, and how far behind the replica is.
+/// Cumulative gossip counters, and the replica's lag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stats {
-    /// Bytes of all messages sent.
     pub bytes_sent: u64,
-    /// Bytes of all messages received.
     pub bytes_received: u64,
-    /// Facts sent.
     pub facts_sent: u64,
-    /// Facts received, known ones too.
+    /// Includes facts that were already known.
     pub facts_received: u64,
-    /// Facts received that were news.
+    /// Received facts that were new to the replica.
     pub news: u64,
-    /// Values that were not taken because they do not decode or cannot be.
+    /// Values that were dropped because they are undecodable or invalid.
     pub quarantined: u64,
-    /// What newer programs wrote: facts of kinds that are not known here, which are carried, and messages and findings
-    /// of kinds that are not known, which are passed over.
+    /// Input from newer versions: facts of unknown kinds, which are relayed, and messages and repair operations of
+    /// unknown kinds, which are skipped.
     pub unknown: u64,
-    /// Messages that were not looked at: too long, unreadable, or from an unknown node.
+    /// Messages that were oversized, undecodable or from an unknown node.
     pub refused: u64,
-    /// Facts that were read and not taken in, see [`Refused`].
+    /// Facts that were decoded but not merged; see [`Refused`].
     pub refused_facts: u64,
-    /// Facts of origins that wrote faster than allowed, left for later.
+    /// Facts that were deferred because their origin exceeded its rate limit.
     pub limited: u64,
-    /// Facts sent or received because a check of hashes found them missing.
+    /// Facts sent or received because a hash comparison found them missing.
     pub repaired: u64,
-    /// Rounds begun, and peers asked in them.
     pub rounds: u64,
-    /// See [`Stats::rounds`].
     pub asked: u64,
-    /// Answers received.
     pub answered: u64,
-    /// Writes of one origin that this replica was behind a peer by, at most, in the last round.
+    /// The largest number of writes in one stream by which this replica trailed a peer in the last round.
     pub lag: u64,
 }
 
-/// What vouches for facts that go to several peers, by stream and count: to sign takes longer than to send.
+/// Cached proofs by stream and sequence number, for facts that go to several peers. Signing takes longer than sending.
 type Proofs = BTreeMap<(Stream, u64), Option<Proof>>;
 
-/// The machine.
+/// The gossip state machine of one node.
 #[derive(Debug, Clone)]
 pub struct Gossip {
     config: Config,
-    /// The tenants for which this node works. Its peers know of those alone that its certificate allows.
+    /// The tenants that this node serves. A tenant is advertised to peers only if the certificate allows it.
     tenants: BTreeSet<u128>,
     peers: BTreeMap<u64, Peer>,
-    /// Peers with which hashes were not compared since they have come.
+    /// Peers with which no hashes have been compared since they joined.
     unchecked: BTreeSet<u64>,
     chance: fastrand::Rng,
     stats: Stats,
-    /// How far streams of other tenants were seen, of which this node gets a part only. Never told as a version.
+    /// Progress in streams of other tenants, of which this node receives only a part. Never advertised as a complete
+    /// version.
     partial: Versions,
-    /// Peers that are asked in the long form: the last exchange showed that the short one would not be read.
+    /// Peers that get pull requests in the long form, because the last exchange showed that they could not decode the
+    /// short form.
     long_form: BTreeSet<u64>,
-    /// Bytes that each origin may still fill.
+    /// Remaining bytes of each origin's rate limit.
     allowance: BTreeMap<Origin, usize>,
-    /// Bytes sent to each peer since the last round began.
+    /// Bytes sent to each peer in the current round.
     spent: BTreeMap<u64, usize>,
-    /// How far each peer had come with its own streams when it was ahead of this replica, as it has said last.
+    /// For each peer, the last reported versions of its own streams, if it is ahead of this replica in them.
     ahead: BTreeMap<u64, Versions>,
-    /// Share of questions that were answered of late.
+    /// Moving average of the fraction of pull requests that got a reply.
     answer_share: f64,
-    /// Questions and answers since the last round began.
     asked_of_late: u64,
-    /// See [`Gossip::asked_of_late`].
     answered_of_late: u64,
     lag: u64,
     repair: repair::Repair,
-    /// `None` where the sender of a fact is believed.
+    /// `None` if senders are trusted without signatures.
     signer: Option<Signer>,
     shown: Shown,
 }
 
 impl Gossip {
-    /// A machine without peers.
     pub fn new(config: Config) -> Self {
         Self {
             tenants: config.me.tenants.clone(),
@@ -225,7 +220,7 @@ impl Gossip {
         }
     }
 
-    /// The same machine, which signs what this node has written and takes in nothing that its origin has not signed.
+    /// Enables signatures: this node signs its own facts, and accepts only facts that their origin has signed.
     #[must_use]
     pub fn signed(mut self, signatures: Arc<dyn Signatures>) -> Self {
         self.signer = Some(Signer::new(self.config.me.node, signatures));
@@ -233,7 +228,7 @@ impl Gossip {
         self
     }
 
-    /// Adds a peer, or changes what is known of it.
+    /// Adds or updates a peer.
     pub fn add(&mut self, peer: Peer) {
         if peer.node != self.config.me.node {
             self.shown.forget(peer.node);
@@ -244,7 +239,7 @@ impl Gossip {
         }
     }
 
-    /// Goes by the nodes to which there are links now.
+    /// Replaces the peers with the currently connected nodes.
     pub fn meet(&mut self, cards: BTreeMap<u64, PeerCard>) {
         let known = self.peers.keys().copied();
         let gone: Vec<u64> = known.filter(|node| !cards.contains_key(node)).collect();
@@ -256,7 +251,6 @@ impl Gossip {
         }
     }
 
-    /// Forgets a peer.
     pub fn remove(&mut self, node: u64) {
         self.peers.remove(&node);
         self.unchecked.remove(&node);
@@ -265,7 +259,7 @@ impl Gossip {
         self.shown.forget(node);
     }
 
-    /// This node works for these tenants from now on. Its peers are told by its owner.
+    /// Sets the tenants that this node serves. The caller must notify the peers.
     pub fn work_for(&mut self, tenants: &BTreeSet<u128>) {
         if self.tenants != *tenants {
             self.tenants.clone_from(tenants);
@@ -273,7 +267,8 @@ impl Gossip {
         }
     }
 
-    /// Goes by what this node may say of itself: its peers do the same, and refuse the rest.
+    /// Drops the advertised tenants that this node's certificate does not allow. Peers apply the same rule and would
+    /// reject them.
     fn claim_tenants(&mut self) {
         self.config.me.tenants.clone_from(&self.tenants);
         if let Some(allowed) = self.signer.as_ref().and_then(Signer::tenants) {
@@ -281,12 +276,11 @@ impl Gossip {
         }
     }
 
-    /// The counters.
     pub const fn stats(&self) -> &Stats {
         &self.stats
     }
 
-    /// Facts that each peer has written and this replica lacks, as far as the peer has said.
+    /// Returns, for each peer, how many of its own writes this replica lacks, according to the peer's last report.
     pub fn lags(&self, replica: &Replica) -> BTreeMap<u64, u64> {
         let mine = replica.versions();
         let missing = |(stream, count): (&Stream, &u64)| {
@@ -300,13 +294,13 @@ impl Gossip {
         self.peers.keys().map(lag_of).collect()
     }
 
-    /// Milliseconds until the next round is due: a quarter of a second on average, and another number each time, so that
-    /// nodes that have started together do not ask together.
+    /// Returns the delay until the next round, 250 ms on average. Jitter keeps nodes that started together from pulling
+    /// at the same time.
     pub fn pause_ms(&mut self) -> u64 {
         self.chance.u64(200..=300)
     }
 
-    /// A round; the next one is due after [`Gossip::pause_ms`].
+    /// Runs one round. The next is due after [`Gossip::pause_ms`].
     pub fn on_tick(&mut self, replica: &Replica) -> Output {
         self.begin_round();
         let mut output = Output::default();
@@ -333,7 +327,7 @@ impl Gossip {
         self.send(output, node, writing);
     }
 
-    /// Facts that this node has just written, and laid into its replica.
+    /// Pushes facts that this node has just written and added to its replica.
     pub fn on_fresh(&mut self, replica: &Replica, facts: &[Fact]) -> Output {
         let mut output = Output::default();
         let mut proofs = Proofs::new();
@@ -343,7 +337,7 @@ impl Gossip {
         output
     }
 
-    /// Gives a peer fresh facts, as far as it may have them and they fit.
+    /// Sends a peer those new facts that it may receive, up to the size limit.
     fn push(
         &mut self,
         replica: &Replica,
@@ -376,7 +370,7 @@ impl Gossip {
         for piece in &mut pieces {
             let Span { stream, after, .. } = piece.span;
             piece.is_partial = !peer.serves(stream.origin);
-            // Counts leap when a node starts. Only the writer knows that nothing lies in between.
+            // Sequence numbers jump when a node starts. Only the writer knows that the gap is empty.
             if stream.origin.node == self.config.me.node {
                 piece.span.after = replica.written_before(stream, after.saturating_add(1));
             }
@@ -399,33 +393,34 @@ impl Gossip {
         peer.audience().may_be_sent(replica, fact, &me.tenants) && is_said() && self.may_revoke(replica, fact)
     }
 
-    /// Returns whether peers learn of a stream. This node hides its own streams of tenants that it does not advertise,
-    /// or peers would request them in every round.
+    /// Returns whether a stream is advertised to peers. This node hides its own streams of tenants that it does not
+    /// advertise, or peers would request them in every round.
     fn is_advertised(&self, stream: Stream) -> bool {
         let me = &self.config.me;
         stream.origin.node != me.node || me.serves(stream.origin)
     }
 
-    /// What vouches for a fact that is sent; `None` where nodes do not sign.
+    /// Returns the proof to send with a fact, or `None` if signing is disabled.
     fn proof(&self, replica: &Replica, fact: &Fact) -> Option<Proof> {
         self.signer.as_ref().map(|signer| signer.proof(replica, fact))
     }
 
-    /// Whether there is something that vouches for a fact, where nodes sign.
+    /// Returns whether a fact has a proof. Always true if signing is disabled.
     fn can_prove(&self, replica: &Replica, fact: &Fact) -> bool {
         let signer = self.signer.as_ref();
         signer.is_none_or(|signer| signer.can_prove(replica, fact))
     }
 
-    /// Whether a fact may take out of use what it does, where nodes sign.
+    /// Returns whether a fact is authorized to revoke its target. Always true if signing is disabled.
     fn may_revoke(&self, replica: &Replica, fact: &Fact) -> bool {
         let signer = self.signer.as_ref();
         signer.is_none_or(|signer| signer.may_revoke(replica, fact))
     }
 
-    /// The signal that evidence is about, where the evidence goes to others than its tenant: when the signal's own turn
-    /// came it may not have been free to leave, and no peer asks for it again. Each run is counted at the signal's own
-    /// scope, so that evidence alone brings it along.
+    /// Returns the signal to send along with evidence that goes to a peer outside its tenant.
+    ///
+    /// The signal may not have been shareable when its own stream was replicated, and no peer requests it again. Every
+    /// run is counted at the signal's own scope, so only evidence for that scope needs to carry it.
     fn signal_along(&self, replica: &Replica, fact: &Fact, peer: &Peer) -> Option<Fact> {
         let Fact::Cell { origin, key, .. } = fact else {
             return None;
@@ -441,12 +436,12 @@ impl Gossip {
         proposed.filter(|signal| self.can_prove(replica, signal) && self.goes(replica, signal, peer))
     }
 
-    /// A message of a peer, whose name the link vouches for.
+    /// Handles a message from a peer. The link must have authenticated `from`.
     pub fn on_message(&mut self, facts: &mut dyn Exchange, from: u64, bytes: &[u8], now: u64) -> Output {
         let mut output = Output::default();
         self.stats.bytes_received += bytes.len() as u64;
         let Some(peer) = self.peers.get(&from).cloned() else {
-            // No flaw of the message: its link may have ended since.
+            // The message is not at fault: its link may have closed since it was sent.
             self.stats.refused += 1;
             return output;
         };
@@ -484,8 +479,8 @@ impl Gossip {
                 self.answered_of_late += 1;
                 let was_unread = self.give_rest(replica, &peer, &mine, theirs, &mut output);
                 let news: usize = output.news.iter().map(encoded_bytes).sum();
-                // A full answer has left something out, and a peer that could not read how far this replica has come has
-                // left out everything. Round by round a node that joins would take minutes.
+                // Pull again at once: a full reply was truncated, and a peer that could not decode our versions sent
+                // nothing. With one pull per round, a joining node would take minutes to catch up.
                 if was_unread || news >= self.config.message_bytes / 2 {
                     self.ask(replica, from, &mut output);
                 }
@@ -496,7 +491,7 @@ impl Gossip {
         output
     }
 
-    /// Counts a message that is not looked at. A newer program may say more than this one knows; that is no harm.
+    /// Counts a skipped message. A message from a newer version does not count as rejected.
     fn pass_over(&mut self, flaw: Flaw, output: &mut Output) {
         if flaw == Flaw::Newer {
             self.stats.unknown += 1;
@@ -507,10 +502,10 @@ impl Gossip {
     }
 
     fn begin_round(&mut self) {
-        // Another certificate may have come.
+        // The certificate may have changed.
         self.claim_tenants();
         if self.asked_of_late > 0 {
-            // A moving mean over about ten rounds.
+            // A moving average over about ten rounds.
             let share = self.answered_of_late.min(self.asked_of_late) as f64 / self.asked_of_late as f64;
             self.answer_share += (share - self.answer_share) / 10.0;
         }
@@ -528,8 +523,8 @@ impl Gossip {
         });
     }
 
-    /// Peers beyond the usual ones, where messages are lost: a question and its answer both arrive with the square of
-    /// the share that one message does.
+    /// Returns how many peers to add to the fanout to make up for lost messages. The reply rate is the square of the
+    /// delivery rate, because the request and its reply must both arrive.
     fn more_peers(&self) -> usize {
         match self.answer_share {
             share if share > 0.75 => 0,
@@ -556,8 +551,9 @@ impl Gossip {
         self.chosen(1).pop()
     }
 
-    /// Takes the next neighbour that has not been checked. All nodes that serve a tenant hold the same facts of it, so a
-    /// few are enough to find what one has lost; if all checked, a restarted node would build a tree for each at once.
+    /// Takes the next unchecked neighbour. All nodes that serve a tenant hold the same facts for it, so a few are
+    /// enough to find what one has lost. If all of them checked, a restarted node would have to build a tree for each
+    /// at once.
     fn next_unchecked(&mut self) -> Option<u64> {
         let me = &self.config.me;
         let peers = &self.peers;
@@ -571,7 +567,7 @@ impl Gossip {
         self.unchecked.take(&next)
     }
 
-    /// Bytes of facts that a message to a peer may hold now.
+    /// Returns how many bytes of facts the next message to a peer may hold.
     fn room(&self, node: u64) -> usize {
         let spent = self.spent.get(&node).copied().unwrap_or(0);
         self.config
@@ -586,7 +582,7 @@ impl Gossip {
         output.sends.push(Send { to, bytes });
     }
 
-    /// How far this replica has come with the streams that a peer can help it with.
+    /// Returns this replica's versions of the streams that a peer can supply.
     fn versions_for(&self, replica: &Replica, peer: &Peer) -> Versions {
         let mut versions = replica.versions();
         versions.retain(|stream, _| self.is_advertised(*stream) && peer.serves(stream.origin));
@@ -631,8 +627,8 @@ impl Gossip {
         self.send(output, peer.node, writing);
     }
 
-    /// Gives the writer of an answer what it misses in turn. True where it is ahead and could not read the question, which
-    /// was in the short form.
+    /// Sends the peer that replied to a pull the facts that it lacks. Returns true if the peer is ahead and could not
+    /// decode the request's short form.
     fn give_rest(
         &mut self,
         replica: &Replica,
@@ -664,7 +660,7 @@ impl Gossip {
         }
     }
 
-    /// Notes how far a peer is ahead of this replica; whether it is.
+    /// Records how far a peer is ahead of this replica, and returns whether it is.
     fn note_lag(&mut self, peer: &Peer, mine: &Versions, theirs: &Versions) -> bool {
         let mut most = 0;
         let mut own = Versions::new();
@@ -683,7 +679,7 @@ impl Gossip {
         most > 0
     }
 
-    /// Adds what a peer with these versions misses. True where there is anything.
+    /// Appends the facts that a peer with the given versions lacks. Returns whether anything was appended.
     fn put_missing(
         &mut self,
         writing: &mut Writing,
@@ -699,7 +695,7 @@ impl Gossip {
         };
         let common_origins = origins(&common);
         let room = self.room(peer.node);
-        // The replica counts bytes in memory; here they are counted as they are sent.
+        // The replica measures sizes in memory, whereas the limit here applies to encoded bytes.
         let Delta { spans, facts } = replica.delta_of(theirs, room.saturating_mul(3), |stream| {
             self.is_advertised(stream)
         });
@@ -733,7 +729,7 @@ impl Gossip {
         true
     }
 
-    /// Takes in the facts of a message.
+    /// Verifies the facts of a message and merges them into the replica.
     fn take(
         &mut self,
         exchange: &mut dyn Exchange,
@@ -748,7 +744,8 @@ impl Gossip {
             batch,
             proofs,
         } = given;
-        // A node that believed that its own stream has come to the last count would have none left to write under.
+        // A node that believed its own stream had reached the maximum sequence number would have none left for new
+        // writes.
         let latest = count_at_start(now.saturating_add(COUNT_AHEAD_MS_MAX));
         pieces.retain(|piece| piece.span.upto <= latest);
         self.stats.facts_received += batch.facts.len() as u64;
@@ -762,7 +759,7 @@ impl Gossip {
         };
         let mut facts = std::mem::take(&mut checked.facts);
         let sent = facts.len();
-        // Not as what is unproven, which is asked for again: an older program passes such tombstones on.
+        // Unlike unproven facts, these are not requested again, because older versions relay such tombstones.
         facts.retain(|fact| {
             self.config.me.audience().may_take(fact) && self.may_revoke(exchange.replica(), fact)
         });
@@ -783,7 +780,7 @@ impl Gossip {
         self.convict(exchange, &mut received, &checked.contradictions, now);
         output.offenders.extend(received.offenders);
         if self.signer.is_some() {
-            // What is held now and vouched for: to be kept with what vouches for it, also where the fact itself is no news.
+            // Persist every stored fact that has gained a proof, even if the fact itself is not new.
             let proven = checked.proofs.into_iter();
             let kept = proven.filter_map(|(fact, proof)| exchange.keep_proof(&fact, proof).then_some(fact));
             received.news = kept.collect();
@@ -792,8 +789,8 @@ impl Gossip {
         output.news.extend(received.written);
     }
 
-    /// What a message completes. Streams of which it does not prove everything stay where they are, and other peers are
-    /// asked for them.
+    /// Returns the spans that a message completes. A stream with unproven facts does not advance, and is requested from
+    /// other peers.
     fn completed(
         &mut self,
         peer: &Peer,
@@ -811,7 +808,7 @@ impl Gossip {
             if unproven.contains(&span.stream) {
                 continue;
             }
-            // Of a tenant that this node does not work for it keeps a part alone, whatever the sender takes it for.
+            // This node holds only part of a stream whose tenant it does not serve, whatever the sender claims.
             let is_served = self.config.me.serves(span.stream.origin);
             if is_served && !is_partial {
                 spans.push(span);
@@ -839,7 +836,7 @@ impl Gossip {
         }
     }
 
-    /// Has origins believed no more that contradict themselves: where nodes sign, those whose own signatures prove it.
+    /// Writes tombstones for origins that equivocated. If signing is enabled, their own signatures must prove it.
     fn convict(
         &self,
         exchange: &mut dyn Exchange,
@@ -854,7 +851,8 @@ impl Gossip {
         }
         let own = &self.config.me.tenants;
         for origin in &received.offenders {
-            // Not in the name of a tenant that this node does not work for: its peers would send it everything of that one.
+            // Never write as a tenant that this node does not serve, or its peers would send it all of that tenant's
+            // facts.
             let tenant = own.get(&origin.tenant).or_else(|| own.first());
             let Some(tomb) = tenant.and_then(|tenant| exchange.convict(*origin, *tenant, now)) else {
                 continue;
@@ -888,7 +886,7 @@ impl Gossip {
         self.send(output, node, writing);
     }
 
-    /// A tree of what both ends may hold whole: facts of tenants that both work for.
+    /// Builds the hash tree over the facts of tenants that both nodes serve, unless a recent one is cached.
     fn make_tree(&mut self, replica: &Replica, peer: &Peer) {
         let round = self.stats.rounds;
         if self.repair.is_made_for(peer.node, round) {
@@ -907,7 +905,7 @@ impl Gossip {
     }
 
     fn on_tree(&mut self, replica: &Replica, peer: &Peer, body: &[u8], output: &mut Output) {
-        // News that came with this very message are in no older tree.
+        // A cached tree lacks the new facts that came with this message.
         if !output.news.is_empty() {
             self.repair.forget();
             self.stats.repaired += output.news.len() as u64;
@@ -932,7 +930,7 @@ impl Gossip {
         self.send(output, peer.node, writing);
     }
 
-    /// The facts behind these hashes of keys, as far as they may go and fit.
+    /// Encodes the facts with the given key hashes that the peer may receive, up to the size limit.
     fn pack(&self, replica: &Replica, peer: &Peer, mut keys: Vec<u64>) -> SignedPacker<'static> {
         let mut packer = SignedPacker::new(&[]);
         if keys.is_empty() {
@@ -951,7 +949,7 @@ impl Gossip {
     }
 }
 
-/// Whether both hold the same streams and are nowhere further apart than the short form tells.
+/// Returns whether both sides have the same streams, with sequence numbers close enough for the short form.
 fn are_near(mine: &Versions, theirs: &Versions) -> bool {
     mine.len() == theirs.len()
         && mine.iter().zip(theirs).all(|((stream, mine), (other, theirs))| {
@@ -959,7 +957,7 @@ fn are_near(mine: &Versions, theirs: &Versions) -> bool {
         })
 }
 
-/// What is complete of a span when this is the first count of its stream that no longer fitted.
+/// Truncates a span before `left_out`, the first sequence number that did not fit. Returns `None` if nothing remains.
 fn upto_cut(span: Span, left_out: Option<&u64>) -> Option<Span> {
     let Some(seq) = left_out else {
         return Some(span);

@@ -1,10 +1,11 @@
-//! Messages between two replicas: a version, a kind, and sections that say their length.
+//! The wire format of gossip messages: a format version, a kind, and length-prefixed sections.
 //!
-//! A section or kind of a newer program is passed over and not held against its sender. How far a replica has come is
-//! said in one of two ways. The long one names each stream, 14 bytes or so. The short one is for two ends that hold the
-//! same streams, as they nearly always do: the low byte of each count in the order of streams, and a hash over streams
-//! and counts. The reader takes, of all counts with such a byte, the one next to its own, and knows by the hash whether
-//! it is right; if not, the long form follows. At 64 origins that is 75 bytes instead of 900, twenty times a second.
+//! Unknown sections and kinds from newer versions are skipped and not held against the sender. A version vector has two
+//! encodings. The long form names each stream, in about 14 bytes. The short form is for two nodes that hold the same
+//! streams, as they nearly always do: the low byte of each sequence number in stream order, and a hash over the streams
+//! and numbers. The reader picks the number with that low byte that is closest to its own, and checks the result
+//! against the hash; on a mismatch the long form follows. With 64 origins that is 75 bytes instead of 900, in every
+//! pull and reply.
 
 use anthill_contracts::knowledge::signal::Origin;
 use anthill_signals::facts::codec::bytes::{ByteReader, put_count, put_number, put_origin};
@@ -12,33 +13,31 @@ use anthill_signals::facts::codec::{Batch, Flaw, Packer, VERSION, VERSION_END, u
 use anthill_signals::facts::fact::Fact;
 use anthill_signals::facts::replica::{Span, Stream, Versions};
 
-/// What a message is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// How far the sender has come; wants an answer.
+    /// The sender's versions. Expects a reply.
     Ask,
-    /// What the asker misses, and how far the sender has come.
+    /// The facts that the requester lacks, and the sender's versions.
     Answer,
-    /// Facts: the rest of an exchange, or fresh ones.
+    /// New facts, or facts that the sender of a reply turned out to lack.
     Give,
-    /// Hashes over ranges of entries, to find what versions hide.
+    /// Range hashes, to find differences that versions do not reveal.
     Tree,
 }
 
-/// A part of a stream, and whether facts were left out of it that its reader has no right to.
+/// A span of a stream, and whether facts that the receiver may not see were omitted from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Piece {
     pub(super) span: Span,
     pub(super) is_partial: bool,
 }
 
-/// A message as it is written.
 #[derive(Debug)]
 pub(super) struct Writing {
     out: Vec<u8>,
 }
 
-/// Facts on their way out, and where nodes sign, what vouches for each.
+/// An encoder for outgoing facts and, if signing is enabled, their proofs.
 #[derive(Debug)]
 pub(super) struct SignedPacker<'a> {
     packer: Packer<'a>,
@@ -46,7 +45,7 @@ pub(super) struct SignedPacker<'a> {
 }
 
 impl<'a> SignedPacker<'a> {
-    /// Begins one; `common` is as for [`Packer::new`].
+    /// See [`Packer::new`] for `common`.
     pub(super) fn new(common: &'a [Origin]) -> Self {
         Self {
             packer: Packer::new(common),
@@ -54,7 +53,7 @@ impl<'a> SignedPacker<'a> {
         }
     }
 
-    /// Adds a fact. Either all facts have something that vouches for them, which may be empty, or none has.
+    /// Adds a fact. Either all facts must have a proof, which may be empty, or none.
     pub(super) fn push(&mut self, fact: &Fact, proof: Option<&[u8]>) {
         self.packer.push(fact);
         if let Some(proof) = proof {
@@ -63,23 +62,22 @@ impl<'a> SignedPacker<'a> {
         }
     }
 
-    /// Facts so far.
+    /// Returns the number of facts.
     pub(super) const fn count(&self) -> usize {
         self.packer.count()
     }
 
-    /// Whether there is none yet.
     pub(super) const fn is_empty(&self) -> bool {
         self.packer.is_empty()
     }
 
-    /// Bytes so far, at most a few too many.
+    /// Returns the encoded size in bytes, possibly overestimated by a few.
     pub(super) fn len(&self) -> usize {
         self.packer.len() + self.proofs.len()
     }
 }
 
-/// Numbers of the sections of a message.
+/// Section tags.
 mod section {
     pub(super) const LONG: u8 = 1;
     pub(super) const SHORT: u8 = 2;
@@ -108,7 +106,7 @@ impl Writing {
         self.out.extend_from_slice(body);
     }
 
-    /// How far the sender has come, every stream by its name.
+    /// Writes a version vector in the long form, which names every stream.
     pub(super) fn long(&mut self, versions: &Versions) {
         let mut body = Vec::with_capacity(versions.len() * 16);
         for (stream, count) in versions {
@@ -119,7 +117,7 @@ impl Writing {
         self.section(section::LONG, &body);
     }
 
-    /// The same in one byte per stream.
+    /// Writes a version vector in the short form: a hash and one byte per stream.
     pub(super) fn short(&mut self, versions: &Versions) {
         let mut body = hash_of(versions).to_vec();
         for count in versions.values() {
@@ -128,7 +126,8 @@ impl Writing {
         self.section(section::SHORT, &body);
     }
 
-    /// Facts, and what they complete. `common` is the list of streams that both ends hold; may be empty.
+    /// Writes facts and the spans that they complete. `common` lists the streams that both nodes hold, and may be
+    /// empty.
     pub(super) fn facts(&mut self, pieces: &[Piece], facts: SignedPacker<'_>, common: &[Stream]) {
         let mut body = list_hash(common).to_vec();
         for piece in pieces {
@@ -162,7 +161,7 @@ impl Writing {
     }
 }
 
-/// A message as it is read.
+/// A received message, split into its undecoded sections.
 #[derive(Debug)]
 pub(super) struct Reading<'a> {
     pub(super) kind: Kind,
@@ -174,23 +173,22 @@ pub(super) struct Reading<'a> {
     pub(super) tree: Option<&'a [u8]>,
 }
 
-/// How far the other end has come.
+/// The version vector in a peer's message.
 #[derive(Debug, PartialEq)]
 pub(super) enum Theirs {
-    /// It says nothing of it.
     Unsaid,
-    /// In the short form, which cannot be read here.
+    /// A short form that does not match this replica's versions.
     Unreadable,
-    /// So far, and whether in the short form: then both ends hold the same streams.
+    /// The versions, and whether they came in the short form, in which case both nodes hold the same streams.
     Told(Versions, bool),
 }
 
-/// Facts of a message and what they complete.
+/// The facts of a message and the spans that they complete.
 #[derive(Debug, Default)]
 pub(super) struct Given<'a> {
     pub(super) pieces: Vec<Piece>,
     pub(super) batch: Batch,
-    /// What vouches for each value of the batch; nothing where the sender does not sign.
+    /// The proof of each value in the batch. Empty if the sender does not sign.
     pub(super) proofs: Vec<&'a [u8]>,
 }
 
@@ -233,7 +231,7 @@ impl<'a> Reading<'a> {
         Ok(read)
     }
 
-    /// How far the sender has come; `mine` is what it would hold if it were this replica.
+    /// Decodes the sender's versions. The short form is decoded relative to `mine`.
     pub(super) fn theirs(&self, mine: &Versions) -> Result<Theirs, Flaw> {
         if let Some(body) = self.long {
             return read_long(body).map(|versions| Theirs::Told(versions, false));
@@ -244,7 +242,7 @@ impl<'a> Reading<'a> {
         Ok(read_short(body, mine).map_or(Theirs::Unreadable, |versions| Theirs::Told(versions, true)))
     }
 
-    /// The facts. `Ok(None)` where they were written for another list of streams than this replica's.
+    /// Decodes the facts. Returns `Ok(None)` if they were encoded against a stream list other than `common`.
     pub(super) fn given(&self, common: &[Stream]) -> Result<Option<Given<'a>>, Flaw> {
         let Some(body) = self.pieces else {
             return Ok(Some(Given::default()));
@@ -313,7 +311,7 @@ fn read_long(body: &[u8]) -> Result<Versions, Flaw> {
     Ok(versions)
 }
 
-/// `None` where the other end's streams are not ours, or its counts are too far from ours.
+/// Returns `None` if the peer's streams differ from ours, or its sequence numbers are too far from ours.
 fn read_short(body: &[u8], mine: &Versions) -> Option<Versions> {
     let (hash, low) = body.split_first_chunk::<8>()?;
     if low.len() != mine.len() {
@@ -328,7 +326,7 @@ fn read_short(body: &[u8], mine: &Versions) -> Option<Versions> {
     (hash_of(&versions) == *hash).then_some(versions)
 }
 
-/// Eight bytes that tell two sets of streams and counts apart.
+/// Hashes a version vector.
 pub(super) fn hash_of(versions: &Versions) -> [u8; 8] {
     let mut hasher = blake3::Hasher::new();
     for (stream, count) in versions {
@@ -347,7 +345,7 @@ fn hash_stream(hasher: &mut blake3::Hasher, stream: &Stream) {
         .update(&stream.inc.to_le_bytes());
 }
 
-/// Four bytes that tell two lists of streams apart; zero for the empty one.
+/// Hashes a list of streams. Only the empty list hashes to zero.
 fn list_hash(streams: &[Stream]) -> [u8; 4] {
     if streams.is_empty() {
         return [0; 4];
@@ -363,14 +361,14 @@ fn list_hash(streams: &[Stream]) -> [u8; 4] {
     out
 }
 
-/// The origins of a list of streams, sorted, each once.
+/// Returns the distinct origins of a sorted list of streams.
 pub(super) fn origins(streams: &[Stream]) -> Vec<Origin> {
     let mut origins: Vec<Origin> = streams.iter().map(|stream| stream.origin).collect();
     origins.dedup();
     origins
 }
 
-/// Runs of facts without gaps, of each stream the ones that one writer has just made.
+/// Returns, for each stream, the first gapless span of the newly written `facts`.
 pub(super) fn runs(facts: &[Fact]) -> Vec<Piece> {
     let mut pieces: Vec<Piece> = Vec::new();
     for fact in facts {
@@ -378,7 +376,7 @@ pub(super) fn runs(facts: &[Fact]) -> Vec<Piece> {
         let seq = fact.stamp().seq;
         match pieces.iter_mut().find(|piece| piece.span.stream == stream) {
             Some(piece) if piece.span.upto + 1 == seq => piece.span.upto = seq,
-            // A gap: its facts are taken, and nothing is said of what lies between.
+            // Facts after a gap are still sent, but the span does not cover them or the gap.
             Some(_) => {}
             None => pieces.push(Piece {
                 span: Span {

@@ -1,9 +1,10 @@
-//! What leaves a node, and when: nothing that its disk could still lose.
+//! A durability barrier for outgoing messages: nothing leaves a node that a crash could still lose.
 //!
-//! A message may tell of anything that its node holds. Sent at once, it gives away evidence that a crash takes back: the
-//! other nodes return it, its run is concluded once more, and counts twice. So as long as facts of this node are not durable,
-//! messages wait; facts of others are durable where they came from. Rejected: to leave such facts out of messages. Where one
-//! has taken the place of a durable one, its stream would have a gap that no version shows.
+//! A message may contain anything that its node holds. If it were sent at once, it could publish evidence that a crash
+//! then loses: the other nodes would return it, and its run would be concluded again and counted twice. So messages
+//! wait while this node has facts that are not yet durable. Other nodes' facts are already durable at their origin.
+//! Omitting such facts from messages would not work: if one has replaced a durable fact, its stream would have a gap
+//! that no version reveals.
 
 use std::mem;
 
@@ -11,36 +12,36 @@ use anthill_signals::facts::fact::Fact;
 
 use crate::Send;
 
-/// Most messages that wait for one batch. What a message beyond would have said is asked for again.
+/// Maximum number of messages that wait for one batch. Further messages are dropped, and peers request their content
+/// again.
 pub const MESSAGES_MAX: usize = 256;
 
-/// Facts on their way to the disk, and messages that wait for them. Batches are written one after the other.
+/// Buffers messages until this node's facts are durable. Batches are written one at a time.
 #[derive(Debug, Default)]
 pub struct Outgoing {
-    /// What the next batch takes along.
+    /// The output that waits for the next batch.
     next: Pending,
-    /// Whether facts of this node are in the batch that is being written.
+    /// Whether the batch being written contains facts of this node.
     is_writing: bool,
 }
 
-/// What waits for a batch to be durable.
+/// Output that waits for a batch to become durable.
 #[derive(Debug, Default)]
 pub struct Pending {
-    /// Facts of this node, to be pushed.
+    /// Facts written by this node, to be pushed.
     pub fresh: Vec<Fact>,
-    /// Messages, to be carried.
     pub sends: Vec<Send>,
 }
 
 impl Outgoing {
-    /// Notes facts for the next batch. Those count that `node` has written, which is this one.
+    /// Records facts for the next batch. Only those written by `node`, the local node, delay messages.
     pub fn note(&mut self, facts: &[Fact], node: u64) {
         let own = facts.iter().filter(|fact| fact.origin().node == node);
         self.next.fresh.extend(own.cloned());
     }
 
-    /// Answers the messages where they may leave at once, and keeps them otherwise. Facts that were written while they were
-    /// made are to be noted before.
+    /// Returns the messages if they may be sent at once, and buffers them otherwise. Facts written while the messages
+    /// were produced must be recorded first.
     pub fn pass(&mut self, mut sends: Vec<Send>) -> Vec<Send> {
         if self.next.fresh.is_empty() && !self.is_writing {
             return sends;
@@ -50,13 +51,13 @@ impl Outgoing {
         Vec::new()
     }
 
-    /// A batch begins, with all facts that were noted before it.
+    /// Starts a batch with all facts recorded so far, and returns the output that waits for it.
     pub fn begin(&mut self) -> Pending {
         self.is_writing = !self.next.fresh.is_empty();
         mem::take(&mut self.next)
     }
 
-    /// The batch is durable: answers what may leave now.
+    /// Marks the batch as durable, and returns the output that may now be sent.
     pub fn end(&mut self, mut batch: Pending) -> Pending {
         self.is_writing = false;
         if self.next.fresh.is_empty() {

@@ -1,4 +1,4 @@
-//! Peers as data: which nodes there are, and for whom they work.
+//! Gossip peers, and the tenants and groups that they serve.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +6,14 @@ use anthill_contracts::knowledge::signal::Origin;
 use anthill_contracts::ports::fleet::PeerCard;
 use anthill_signals::facts::visibility::Audience;
 
-/// A node that this one talks to.
+/// A node that takes part in gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Peer {
-    /// Its number, as in its origins.
+    /// The node number, as used in its origins.
     pub node: u64,
-    /// The tenants that it works for.
+    /// The tenants that the node serves.
     pub tenants: BTreeSet<u128>,
-    /// The groups that these have opted in to.
+    /// The groups that those tenants have opted in to.
     pub groups: BTreeSet<u32>,
 }
 
@@ -33,7 +33,7 @@ impl From<PeerCard> for Peer {
 }
 
 impl Peer {
-    /// What it may have is decided for this audience.
+    /// Returns the audience that determines which facts the peer may receive.
     pub const fn audience(&self) -> Audience<'_> {
         Audience {
             node: self.node,
@@ -42,7 +42,7 @@ impl Peer {
         }
     }
 
-    /// Whether it may have all facts of an origin.
+    /// Returns whether the peer may receive all facts of an origin.
     pub fn serves(&self, origin: Origin) -> bool {
         self.audience().serves(origin)
     }

@@ -1,49 +1,48 @@
-//! Repair: what versions hide. A replica that has lost an entry, or never got it although its version says so, finds it.
+//! Anti-entropy repair: finds entries that a replica has lost or never received, although its version covers them.
 //!
-//! A tree of hashes over all entries that both ends may hold: sixteen ranges by the hash of the key, each of sixteen,
-//! and so on. Two ends compare the top, then only the ranges that differ, down to short lists of entries, and give each
-//! other what is missing. One exchange is bounded; a large difference takes several.
+//! A hash tree covers all entries that both nodes may hold, with sixteen ranges of key hashes per level. Two nodes
+//! compare the top level, then only the ranges that differ, down to short lists of entries, and send each other what is
+//! missing. The size of one exchange is limited, so a large difference takes several.
 
 use anthill_signals::facts::codec::bytes::{ByteReader, put_count};
 use anthill_signals::facts::codec::{Flaw, row};
 use anthill_signals::facts::fact::Fact;
 
-/// Most entries of a range that is told entry by entry.
+/// Maximum size of a range whose entries are listed individually.
 const LEAF_ENTRIES: usize = 16;
 
-/// Ranges in one message, at most; each takes 133 bytes.
+/// Maximum number of ranges in one message. Each takes 133 bytes.
 const RANGES_MAX: usize = 64;
 
-/// Entries told or wanted in one message, at most.
+/// Maximum number of entries listed or requested in one message.
 const ENTRIES_MAX: usize = 1024;
 
-/// Deepest level: the hash of a key has sixteen times four bits.
+/// The deepest level. A key hash has sixteen digits of four bits.
 const DEPTH_MAX: u8 = 15;
 
-/// Numbers of what a message of the check says. Whatever comes after these says its length first, so that it can be
-/// passed over by those who do not know it.
+/// Opcodes of repair messages. Any new operation must be length-prefixed, so that older versions can skip it.
 mod op {
     pub(super) const HASHES: u8 = 1;
     pub(super) const ENTRIES: u8 = 2;
     pub(super) const WANT: u8 = 3;
 }
 
-/// Entries by the hash of their key, with the hash of their whole row.
+/// Sorted pairs of an entry's key hash and row hash.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tree(Vec<(u64, u64)>);
 
-/// The tree of the last few rounds.
+/// The repair state: a hash tree that is cached for a few rounds.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Repair {
     tree: Tree,
-    /// For which peer and in which round it was made.
+    /// The peer and the round for which the tree was built.
     made_for: Option<(u64, u64)>,
 }
 
-/// Rounds for which a tree is used again.
+/// Number of rounds for which a tree is reused.
 const TREE_ROUNDS: u64 = 3;
 
-/// The hash by which the entry of a fact is named in a check.
+/// Returns the hash that identifies a fact's entry in repair messages.
 pub(super) fn key_hash(fact: &Fact) -> u64 {
     hashes(fact).0
 }
@@ -63,7 +62,7 @@ fn hashes(fact: &Fact) -> (u64, u64) {
     (of_key, first(hasher.finalize()))
 }
 
-/// The keys whose first `depth` times four bits are those of `prefix`.
+/// Returns the inclusive range of key hashes that share their first `4 * depth` bits with `prefix`.
 fn range(prefix: u64, depth: u8) -> (u64, u64) {
     let free = 64 - 4 * u32::from(depth);
     if free >= 64 {
@@ -120,7 +119,7 @@ impl Tree {
         entries.len()
     }
 
-    /// Compares what a peer says of its entries with these.
+    /// Compares a peer's repair message with this tree.
     fn compare(&self, mut from: ByteReader<'_>, findings: &mut Findings) -> Result<(), Flaw> {
         while !from.is_empty() {
             match from.byte()? {
@@ -196,45 +195,44 @@ impl Tree {
     }
 }
 
-/// What there is to say to a message of a check.
+/// The reply to a repair message.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
-    /// What differs, and what is wanted.
+    /// The encoded ranges that differ, and the requested keys.
     pub(super) body: Vec<u8>,
-    /// Hashes of the keys of facts that the other end lacks.
+    /// Key hashes of the facts that the peer lacks.
     pub(super) giving: Vec<u64>,
-    /// Findings of kinds that a newer program has.
+    /// Number of operations of unknown kinds, from a newer version.
     pub(super) unknown: u64,
-    /// Whether the message was not read to its end.
+    /// Whether decoding failed before the end of the message.
     pub(super) is_damaged: bool,
 }
 
 impl Repair {
-    /// Whether the tree is of this peer, and young enough.
+    /// Returns whether the cached tree was built for this peer and is recent enough.
     pub(super) fn is_made_for(&self, peer: u64, round: u64) -> bool {
         self.made_for
             .is_some_and(|(node, at)| node == peer && at + TREE_ROUNDS >= round)
     }
 
-    /// Takes a tree that was made for a peer in a round.
+    /// Caches a tree that was built for `peer` in `round`.
     pub(super) fn made(&mut self, tree: Tree, peer: u64, round: u64) {
         self.tree = tree;
         self.made_for = Some((peer, round));
     }
 
-    /// The tree is out of date.
     pub(super) const fn forget(&mut self) {
         self.made_for = None;
     }
 
-    /// What a check begins with: hashes over everything.
+    /// Returns the first message of a comparison: the top-level hashes.
     pub(super) fn question(&self) -> Vec<u8> {
         let mut body = Vec::new();
         self.tree.put_hashes(&mut body, 0, 0);
         body
     }
 
-    /// Compares what a peer says of its entries with the tree.
+    /// Compares a peer's repair message with the tree, and builds the reply.
     pub(super) fn answer(&self, body: &[u8]) -> Answer {
         let mut findings = Findings::default();
         let compared = self.tree.compare(ByteReader::new(body), &mut findings);
@@ -254,7 +252,7 @@ impl Repair {
     }
 }
 
-/// What one message of a check leads to.
+/// The differences found while processing one repair message.
 #[derive(Debug, Default)]
 struct Findings {
     body: Vec<u8>,
@@ -262,7 +260,7 @@ struct Findings {
     told: usize,
     wanted: Vec<u64>,
     giving: Vec<u64>,
-    /// Findings of kinds that a newer program has.
+    /// Number of operations of unknown kinds, from a newer version.
     unknown: u64,
 }
 

@@ -1,20 +1,20 @@
-//! Who has written a fact: each travels with the signature of its origin, so that no relay can change or invent one.
+//! Fact signatures. Each fact travels with its origin's signature, so no relay can change or forge one.
 //!
-//! What is signed says who wrote, when in its own order, and a hash of the fact's row. So two hashes that are signed under
-//! one stamp prove by themselves that their origin contradicts itself, in 204 bytes, whatever the facts say. They travel
-//! with the tombstone on that origin, and every node looks at them before it believes it. Rejected: to sign the row
-//! itself, with which a proof is as long as two facts, and to sign messages, which only their first reader could check.
+//! The signature covers the origin, the stamp and a hash of the fact's row. Two hashes signed under one stamp therefore
+//! prove in 204 bytes that their origin equivocated, whatever the facts contain. They travel with the tombstone for
+//! that origin, and every node verifies them before accepting it. The row itself is not signed, because such a proof
+//! would be as long as two facts. Messages are not signed, because only their first receiver could verify them.
 //!
-//! A fact that its origin has not signed is not merged. It may still be there: its stream stays where it is, and other
-//! peers are asked for it. The same goes for a fact of a tenant for which its node may not work: the certificate that allows it
-//! may be on its way.
+//! A fact without its origin's signature is not merged. It may still be genuine, so its stream does not advance and is
+//! requested from other peers. The same applies to a fact of a tenant that its node may not serve: the certificate that
+//! allows it may not have arrived yet.
 //!
-//! The id of a signal is no secret of its tenant: every node hears which signals are alike. So a node that may not work for all
-//! tenants takes single signals out of use only where its own have said them, and no other one shares them.
+//! A signal's id is not private to its tenant, because every node learns which signals are similar. So a node that is
+//! limited to some tenants may revoke a signal only if one of those tenants authored it and no other tenant shares it.
 //!
-//! A key that was replaced has signed old facts, which still come by relays, and may be in other hands. So a signature counts for
-//! what was written before. When that was, the fact says itself, by its time and its stamp; one that is dated back is overtaken by
-//! what its node writes with the new key.
+//! A replaced key has signed old facts that still arrive through relays, but it may be compromised. Its signatures are
+//! therefore valid only for facts written before the replacement, judging by the fact's own time and stamp. The facts
+//! that its node writes with the new key supersede a backdated one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -29,43 +29,43 @@ use anthill_signals::facts::fact::{Fact, Stamp, Target, Tomb, Why, is_reserved};
 use anthill_signals::facts::replica::{Proof, Replica, Span, Stream, Versions};
 use anthill_signals::facts::writer::stamped_at;
 
-/// Stands before all that is signed here, so that no signature of anything else is taken for one of a fact. It changes when
-/// [`row`] writes known facts otherwise: one fact with two hashes would convict its origin.
+/// Domain separator for fact signatures, so that no other signature can pass for one. It must change whenever [`row`]
+/// changes its encoding of known facts, because one fact with two hashes would look like equivocation.
 const SIGNED_FOR: &[u8] = b"anthill fact 1\0";
 
-/// Most signatures of one message that are checked, which takes about 30 ms. Nodes send fewer; the rest is asked for again.
+/// Maximum number of signatures verified per message, which takes about 30 ms. Nodes send fewer; any excess is
+/// requested again.
 const CHECKS_MAX: usize = 512;
 
-/// Most streams that are noted of a peer that cannot prove what it shows of them.
+/// Maximum number of unproven streams tracked per peer.
 const SHOWN_STREAMS_MAX: usize = 1024;
 
-/// Why something of another node was refused.
+/// The reason why a fact or message from another node was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Refused {
-    /// It came without a signature.
     Unsigned,
-    /// Its origin has not signed it, or is not known here.
+    /// The origin did not sign the fact, or is unknown.
     Forged,
-    /// It says that an origin contradicts itself, and does not prove it.
+    /// The fact accuses an origin of equivocation without proof.
     Unproven,
-    /// Its origin is in the range reserved for zones, for which no node can sign.
+    /// The origin is in the range reserved for zones, for which no node can sign.
     Zone,
-    /// Its node may not work for the tenant of which it is, or takes everything away from another one.
+    /// The node may not serve the fact's tenant, or the tenant whose facts it revokes.
     Tenant,
-    /// Admission or a bound refuses it.
+    /// An admission rule or a limit rejected the fact.
     Rule,
-    /// It is damaged, too large, or says what cannot be.
+    /// The value is corrupt, too large or invalid.
     Damaged,
-    /// It is a message that cannot be read.
+    /// The whole message could not be decoded.
     Unreadable,
-    /// Its node writes faster than it may: it is asked for again.
+    /// The origin exceeded its rate limit. The fact is requested again.
     Limited,
-    /// It is a signal that says what no agent may be told: it is kept and passed on, and shown to no run.
+    /// The signal's text is not safe to show to an agent. It is stored and relayed, but never shown.
     Unfit,
 }
 
 impl Refused {
-    /// As metrics name it.
+    /// Returns the metric label.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unsigned => "unsigned",
@@ -82,14 +82,14 @@ impl Refused {
     }
 }
 
-/// The hash of a fact, as its origin has signed it.
+/// A fact's hash with its origin's signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct SignedHash {
     hash: [u8; 32],
     signature: [u8; 64],
 }
 
-/// Two facts that an origin has signed under one stamp.
+/// Proof of equivocation: two facts that an origin has signed under one stamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Contradiction {
     stamp: Stamp,
@@ -127,23 +127,22 @@ impl Contradiction {
     }
 }
 
-/// What the facts of a message are worth.
+/// The result of verifying the facts of a message.
 #[derive(Debug, Default)]
 pub(super) struct Checked {
-    /// Those to be taken in.
+    /// The facts to merge.
     pub(super) facts: Vec<Fact>,
-    /// The same with what vouches for them; none where nodes do not sign.
+    /// The facts to merge, with their proofs. Empty if signing is disabled.
     pub(super) proofs: Vec<(Fact, Proof)>,
-    /// Of those that are not believed, the streams and why.
+    /// The stream of each rejected fact, with the reason.
     pub(super) refused: Vec<(Stream, Refused)>,
-    /// Streams of facts that are left for later.
+    /// Streams with facts that were left for a later round.
     pub(super) held_back: BTreeSet<Stream>,
-    /// What convicts origins.
     pub(super) contradictions: BTreeMap<Origin, Contradiction>,
 }
 
 impl Checked {
-    /// All of a batch, where the sender is believed.
+    /// Accepts the whole batch, for use when senders are trusted.
     pub(super) fn unsigned(batch: Batch) -> Self {
         Self {
             facts: batch.facts,
@@ -152,7 +151,7 @@ impl Checked {
     }
 }
 
-/// Signs what its node has written, and checks what others have.
+/// Signs this node's facts and verifies other nodes' facts.
 #[derive(Clone)]
 pub(super) struct Signer {
     node: u64,
@@ -168,13 +167,12 @@ impl fmt::Debug for Signer {
 }
 
 impl Signer {
-    /// The signer of a node.
     pub(super) fn new(node: u64, signatures: Arc<dyn Signatures>) -> Self {
         Self { node, signatures }
     }
 
-    /// What vouches for a fact that is sent: a signature made now, or what it came with. Empty where it came without any,
-    /// as in a file; its reader asks others for it then.
+    /// Returns the proof to send with a fact: a new signature, or the proof that it arrived with. The proof is empty if
+    /// the fact arrived without one, for example from a file; the receiver then requests it from other peers.
     pub(super) fn proof(&self, replica: &Replica, fact: &Fact) -> Proof {
         if self.signs(fact) {
             return Box::new(self.sign(fact));
@@ -182,31 +180,31 @@ impl Signer {
         replica.proof(fact).cloned().unwrap_or_default()
     }
 
-    /// Whether there is something that vouches for a fact.
+    /// Returns whether this node can sign the fact or has a stored proof for it.
     pub(super) fn can_prove(&self, replica: &Replica, fact: &Fact) -> bool {
         self.signs(fact) || replica.proof(fact).is_some()
     }
 
-    /// What vouches for a tombstone of this node on an origin that contradicts itself.
+    /// Returns the proof for this node's tombstone on an origin that equivocated.
     pub(super) fn conviction(&self, tomb: &Fact, contradiction: &Contradiction) -> Proof {
         let mut proof = self.sign(tomb).to_vec();
         proof.extend_from_slice(&contradiction.to_bytes());
         proof.into_boxed_slice()
     }
 
-    /// The tenants for which this node may work from now on; none where that is all of them.
+    /// Returns the tenants that this node may serve from now on, or `None` if it may serve all.
     pub(super) fn tenants(&self) -> Option<BTreeSet<u128>> {
         self.signatures.tenants_of((self.node, FROM_NOW_ON))
     }
 
-    /// Whether the node of a fact may speak for all tenants that the fact concerns.
+    /// Returns whether a fact's node is authorized for every tenant that the fact affects.
     pub(super) fn may_say(&self, fact: &Fact) -> bool {
         let allowed = self.signatures.tenants_of((fact.origin().node, written(fact)));
         allowed.is_none_or(|allowed| is_within(fact, &allowed))
     }
 
-    /// Whether the node of a tombstone may take the signal out of use that it is set on, as far as this one knows who has said it.
-    /// Where the signal has not come, the tombstone counts: the signal may have been erased everywhere.
+    /// Returns whether a tombstone's node may revoke the target signal, judging by the authors known here. If the
+    /// signal is unknown, the tombstone is accepted, because the signal may have been erased everywhere.
     pub(super) fn may_revoke(&self, replica: &Replica, fact: &Fact) -> bool {
         let Fact::Tomb { tomb, .. } = fact else {
             return true;
@@ -215,7 +213,7 @@ impl Signer {
             return true;
         };
         let mut claims = replica.claims(signal);
-        // So it is nearly always, and to look for certificates takes longer.
+        // The common case, which avoids the slower certificate lookup.
         if claims.all(|claim| claim.author.tenant == tomb.by.tenant) {
             return true;
         }
@@ -229,7 +227,7 @@ impl Signer {
         })
     }
 
-    /// Whether the signature of this node alone vouches for a fact.
+    /// Returns whether this node's signature alone proves a fact.
     fn signs(&self, fact: &Fact) -> bool {
         fact.origin().node == self.node && convicted(fact).is_none()
     }
@@ -238,8 +236,8 @@ impl Signer {
         sign(&*self.signatures, fact)
     }
 
-    /// Looks at what vouches for each fact of a message. Known facts are left out: to check a signature takes longer than
-    /// all the rest.
+    /// Verifies the proof of each fact in a message. Known facts are skipped, because verifying a signature takes
+    /// longer than everything else.
     pub(super) fn check(&self, replica: &Replica, batch: Batch, proofs: &[&[u8]]) -> Checked {
         let mut checked = Checked::default();
         let mut signed: BTreeMap<(Stream, u64), SignedHash> = BTreeMap::new();
@@ -276,7 +274,7 @@ impl Signer {
         checked
     }
 
-    /// Whether a fact changes nothing: it is held with what vouches for it, or a later value of its entry is.
+    /// Returns whether a fact is redundant: the replica has it with a proof, or has a later value of its entry.
     fn is_known(&self, replica: &Replica, fact: &Fact) -> bool {
         replica.fact(fact.entry()).is_some_and(|held| {
             held.stamp() > fact.stamp() || (held == *fact && self.can_prove(replica, fact))
@@ -300,13 +298,13 @@ impl Signer {
         }
         match convicted(fact) {
             Some(origin) if !self.is_contradiction(origin, more) => Err(Refused::Unproven),
-            // What follows would be kept and passed on with the fact, and says nothing.
+            // Meaningless trailing bytes would be stored and relayed with the fact.
             None if !more.is_empty() => Err(Refused::Forged),
             _ => Ok(signed),
         }
     }
 
-    /// Whether these bytes prove that an origin contradicts itself.
+    /// Returns whether `bytes` prove that `origin` equivocated.
     fn is_contradiction(&self, origin: Origin, bytes: &[u8]) -> bool {
         Contradiction::read(bytes).is_ok_and(|Contradiction { stamp, facts }| {
             let stream = Stream {
@@ -326,24 +324,24 @@ impl Signer {
     }
 }
 
-/// Returns the signature of a node under a fact that it wrote.
+/// Signs a fact that this node wrote.
 pub fn sign(signatures: &dyn Signatures, fact: &Fact) -> [u8; 64] {
     signatures.sign(&statement(fact.stream(), fact.stamp().seq, &hash_of(fact)))
 }
 
-/// When a fact was written, at the earliest.
+/// Returns the earliest time at which a fact can have been written.
 fn written(fact: &Fact) -> Timestamp {
     Timestamp(stamped_at(fact.stamp()).max(fact.at()))
 }
 
-/// Whether a fact concerns none but these tenants.
+/// Returns whether a fact affects only the given tenants.
 pub(super) fn is_within(fact: &Fact, tenants: &BTreeSet<u128>) -> bool {
     let mut concerned = [Some(fact.origin().tenant), emptied(fact)].into_iter().flatten();
     concerned.all(|tenant| tenants.contains(&tenant))
 }
 
-/// The tenant of which a tombstone takes away everything, or everything of one node. A contradiction is proven, and any
-/// node may tell of it.
+/// Returns the tenant whose facts a tombstone revokes, on all nodes or on one. Equivocation is exempt, because it comes
+/// with a proof and any node may report it.
 const fn emptied(fact: &Fact) -> Option<u128> {
     let Fact::Tomb { tomb, .. } = fact else {
         return None;
@@ -355,13 +353,13 @@ const fn emptied(fact: &Fact) -> Option<u128> {
     }
 }
 
-/// Whether a signal is there for other tenants than that of its author.
+/// Returns whether a signal is visible to tenants other than its author's.
 fn is_for_others(signal: &Signal) -> bool {
     let is_shared = matches!(signal.share, Visibility::Group(_) | Visibility::Public);
     is_shared || signal.author == Origin::BUILTIN
 }
 
-/// The origin that a fact convicts of contradicting itself.
+/// Returns the origin that a fact accuses of equivocation.
 const fn convicted(fact: &Fact) -> Option<Origin> {
     match fact {
         Fact::Tomb {
@@ -377,7 +375,7 @@ const fn convicted(fact: &Fact) -> Option<Origin> {
     }
 }
 
-/// What is held under a count, as its origin has signed it; `None` where that came without a signature.
+/// Returns the signed hash of the fact stored under `seq`, or `None` if there is no such fact or it has no signature.
 fn held_hash(replica: &Replica, stream: Stream, seq: u64) -> Option<SignedHash> {
     let held = replica.written_at(stream, seq)?;
     Some(SignedHash {
@@ -386,7 +384,7 @@ fn held_hash(replica: &Replica, stream: Stream, seq: u64) -> Option<SignedHash> 
     })
 }
 
-/// What an origin signs of a fact.
+/// Returns the bytes that an origin signs for a fact.
 fn statement(stream: Stream, seq: u64, hash: &[u8; 32]) -> Vec<u8> {
     let mut out = SIGNED_FOR.to_vec();
     put_origin(&mut out, stream.origin);
@@ -396,8 +394,8 @@ fn statement(stream: Stream, seq: u64, hash: &[u8; 32]) -> Vec<u8> {
     out
 }
 
-/// The hash of a fact's row, without the version that stands before its value: that is the writing program's, and the same
-/// fact has one hash on all nodes.
+/// Hashes a fact's row without the value's leading version byte. That byte depends on the writer's release, and a fact
+/// must have the same hash on all nodes.
 fn hash_of(fact: &Fact) -> [u8; 32] {
     let (key, value) = row(fact);
     let mut hasher = blake3::Hasher::new();
@@ -406,19 +404,21 @@ fn hash_of(fact: &Fact) -> [u8; 32] {
     *hasher.finalize().as_bytes()
 }
 
-/// How far peers have shown streams of which they could not prove everything. A peer is not asked for that part again, or
-/// it would come with every round; others are asked for it, and a comparison of ranges finds what can be proven later.
+/// For each peer, how far it has sent streams that it could not fully prove.
+///
+/// That part is not requested from the same peer again, or it would be resent in every round. It is requested from
+/// other peers, and a hash comparison finds whatever becomes provable later.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shown(BTreeMap<u64, Versions>);
 
 impl Shown {
-    /// How far a peer has shown such streams.
+    /// Returns how far `peer` has sent each unproven stream.
     pub(super) fn by(&self, peer: u64) -> impl Iterator<Item = (&Stream, &u64)> {
         self.0.get(&peer).into_iter().flatten()
     }
 
-    /// Notes a span of a peer that was told of `mine`. What it cannot prove of itself it is asked for again: its key may
-    /// only be on its way.
+    /// Records a span from a peer that was sent the versions `mine`. The peer's own streams are exempt and are
+    /// requested again, because its key may just not have arrived yet.
     pub(super) fn note(&mut self, peer: u64, mine: &Versions, span: Span, unproven: &BTreeSet<Stream>) {
         let Span { stream, after, upto } = span;
         let told = mine.get(&stream).copied().unwrap_or(0);
@@ -432,7 +432,7 @@ impl Shown {
         }
     }
 
-    /// A node has come or gone: it is asked for everything, and what it has written may be proven now.
+    /// Resets a node that joined or left: everything is requested from it again, and its own facts may now be provable.
     pub(super) fn forget(&mut self, node: u64) {
         self.0.remove(&node);
         for shown in self.0.values_mut() {

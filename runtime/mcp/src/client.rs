@@ -1,7 +1,8 @@
-//! The MCP client: a pool of connections to the servers of bundles.
+//! The MCP client: a pool of connections to the servers that bundles define.
 //!
-//! A connection belongs to one job and one definition of a server, or to a tenant if the server is stateless. It is made by the first
-//! call, replaced by the next call after it has failed, and closed when its job has ended or it has been idle for [`IDLE`].
+//! A connection belongs to one job and one server definition, or to a tenant if the server is stateless. It is opened
+//! by the first call, replaced by the next call after a failure, and closed when its job has ended or it has been idle
+//! for [`IDLE`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -45,25 +46,25 @@ pub use login::PendingLogin;
 pub use oauth::OpenControl;
 pub use packages::Package;
 
-/// How long an unused connection stays open.
+/// The time after which an unused connection is closed.
 const IDLE: Duration = Duration::from_mins(20);
 
-/// How often an unused connection looks whether its job has ended.
+/// The interval at which an unused connection checks whether its job has ended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// With more connections, the one that has been unused for longest is closed.
+/// Maximum number of connections. Beyond it, the least recently used idle one is closed.
 const CONNECTIONS_MAX: usize = 128;
 
-/// What the client needs to reach servers.
+/// The dependencies of the MCP client.
 #[derive(Clone)]
 pub struct Ports {
     /// Starts stdio servers in the sandbox.
     pub programs: Arc<dyn Programs>,
-    /// Has the values of variables.
+    /// Resolves the variables in server definitions.
     pub vault: Arc<dyn Vault>,
     /// Creates an HTTP client that obeys the address rules of tools.
     pub http: fn(&NetworkRules, Option<reqwest::redirect::Policy>) -> Result<reqwest::Client, String>,
-    /// The operator's part of those rules.
+    /// The operator's network rules.
     pub network: NetworkRules,
     /// The directory of installed packages.
     pub packages: PathBuf,
@@ -71,19 +72,19 @@ pub struct Ports {
     pub control: OpenControl,
 }
 
-/// The connection to one server.
+/// The connection to one server, and its session state.
 #[derive(Default)]
 struct Link {
     connection: Option<Arc<Connection>>,
-    /// `None` if the server remembers nothing.
+    /// `None` if the server has no session state to track.
     session: Option<Session>,
     /// The job's epoch at the latest call.
     epoch: Option<u64>,
-    /// Identifies the agent of the latest call. No agent outlives an epoch, so its further calls need not read that.
+    /// Identifies the agent of the latest call. No agent outlives an epoch, so its further calls need not read the
+    /// epoch again.
     agent: Weak<Setting>,
-    /// The time of its latest call.
     used_at: Duration,
-    /// The number of calls in a row that have found their session ended.
+    /// The number of consecutive calls that failed because their session had ended.
     ended_sessions: u32,
 }
 
@@ -94,18 +95,17 @@ type SlotKey = (TenantId, Digest, Option<JobId>);
 
 type Slots = Mutex<HashMap<SlotKey, Arc<Slot>>>;
 
-/// The client of a node.
+/// A node's MCP client, which pools its connections to servers.
 pub struct Client {
     ports: Ports,
     slots: Arc<Slots>,
     closers: Mutex<JoinSet<()>>,
-    /// The record of the jobs that call tools.
+    /// The store of the jobs that call tools.
     store: Option<Arc<dyn Store>>,
     clock: Arc<SystemClock>,
 }
 
 impl Client {
-    /// Creates a client without connections.
     pub fn new(ports: Ports) -> Self {
         Self {
             ports,
@@ -116,7 +116,8 @@ impl Client {
         }
     }
 
-    /// Lets it see when a job has ended, and which calls a job has made on an earlier connection.
+    /// Sets the job store, which lets the client detect that a job has ended and find the calls that it made on an
+    /// earlier connection.
     #[must_use]
     pub fn with_store(self, store: Arc<dyn Store>) -> Self {
         Self {
@@ -125,7 +126,7 @@ impl Client {
         }
     }
 
-    /// Starts a server, and returns its tools or why it cannot.
+    /// Starts a server and returns its tools, or a description of the failure.
     pub async fn list(
         &self,
         server: &McpServer,
@@ -202,7 +203,8 @@ impl Client {
         Ok(())
     }
 
-    /// Returns a connection whose server has the tool as it was locked. Nothing has been sent if this fails.
+    /// Returns a connection after checking that the server's tool still matches its locked definition. If this fails,
+    /// the call has not been sent.
     async fn checked(
         &self,
         slot: &Slot,
@@ -262,7 +264,7 @@ impl Client {
         let change = match tools.get(&call.tool) {
             None => "is gone",
             Some(found) if *found == fingerprint(&locked.description, &locked.arguments) => {
-                // A session that ends as soon as it is restored can hold no state.
+                // A session that ends as soon as it is restored cannot hold state.
                 let can_restore = slot.ended_sessions < 2;
                 if let Some((store, session)) = self.store.as_deref().zip(slot.session.as_mut())
                     && (can_restore || is_write)
@@ -313,7 +315,7 @@ impl McpClient for Client {
                 match checked.unwrap_or_else(|_| Err(WriteOutcome::NotSent(late("was not ready")))) {
                     Ok(connection) => connection,
                     Err(outcome) => {
-                        // Otherwise only the agent would learn of it.
+                        // Log the failure, which otherwise only the agent would see.
                         tracing::warn!(target: "anthill_notice",
                             problem = calls::describe(outcome.clone()),
                             "cannot call an MCP tool"
@@ -353,7 +355,7 @@ fn used_at(slot: &mut Arc<Slot>) -> Option<Duration> {
     Some(Arc::get_mut(slot)?.get_mut().used_at)
 }
 
-/// Removes a slot once its job has ended or it has been idle, which ends its server.
+/// Removes a slot once its job has ended or it has been idle too long, which stops a stdio server.
 async fn close_when_unused(
     slots: Weak<Slots>,
     key: SlotKey,

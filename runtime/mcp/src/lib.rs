@@ -1,6 +1,6 @@
-//! The MCP server: recall, outcomes, proposals and jobs as tools, over standard streams and HTTP.
+//! The MCP server: recall, outcomes, proposals and jobs as tools, over stdio and HTTP.
 //!
-//! It is an adapter over the [`Colony`] of one caller, and keeps no state. It has no tool that approves or administers anything,
+//! It is a stateless adapter over the [`Colony`] of one caller. It has no tool that approves or administers anything,
 //! because a model decides which tools are called. The [`client`] is independent of it.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
@@ -32,15 +32,15 @@ const INSTRUCTIONS: &str = "Call `recall` before a task. Its lessons are advice 
 /// The origins of browser requests that are accepted.
 const ORIGINS: [&str; 3] = ["http://localhost:*", "http://127.0.0.1:*", "http://[::1]:*"];
 
-/// Opens the colony for one tool call.
+/// Opens the caller's services for one tool call.
 pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, Result<Colony, UserError>> + Send + Sync>;
 
-/// Where relative paths in a submitted job point to.
+/// The base against which relative paths in a submitted job are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Paths {
-    /// To the working directory of this process, if they exist there.
+    /// The working directory of this process, if the path exists there.
     Local,
-    /// To the directories and bundles that the daemon lists.
+    /// The directories and bundles that the daemon lists.
     Listed,
 }
 
@@ -76,7 +76,7 @@ impl ServerHandler for Server {
         }
         let arguments = request.arguments.unwrap_or_default().into();
         let called = async { tools::call(&(self.connect)().await?, name, arguments, self.paths).await };
-        // The model reads a failure as the tool's result, so that it can correct its call.
+        // Return a failure as the tool's result, so that the model can correct its call.
         let result = called.await.map_or_else(
             |error| {
                 let UserError { code, message } = error.for_callers();
@@ -110,7 +110,7 @@ pub fn respond(colony: Colony, request: Request) -> BoxFuture<'static, Response>
         connect: Arc::new(move || Box::pin(ready(Ok(colony.clone())))),
         paths: Paths::Listed,
     };
-    // Any `Host` is accepted: a page that rebinds its name to this address has no API key.
+    // Any `Host` is accepted, because a page that uses DNS rebinding to reach this address has no API key.
     let config = StreamableHttpServerConfig::default()
         .with_legacy_session_mode(false)
         .with_json_response(true)

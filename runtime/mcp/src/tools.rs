@@ -1,4 +1,4 @@
-//! The tools: their descriptions, their arguments and the calls that they make.
+//! The MCP server's tools: their descriptions, arguments and handlers.
 
 use std::path::{Path, PathBuf};
 
@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 
 use crate::Paths;
 
-/// Most bytes of a job's result that a call returns.
+/// Maximum number of bytes of a job's result that a call returns.
 const RESULT_BYTES_MAX: usize = 256 * 1024;
 
-/// The argument of `outcome` with which a data directory's owner claims a class of evidence. A model must not.
+/// The argument of `outcome` with which a data directory's owner claims a class of evidence. A model may not set it.
 const EVIDENCE: &str = "evidence";
 
 #[derive(Deserialize, JsonSchema)]
@@ -54,7 +54,6 @@ struct Job {
     job_id: JobId,
 }
 
-/// Returns all tools.
 pub(crate) fn list() -> Vec<Tool> {
     let adds = || ToolAnnotations::new().destructive(false).open_world(false);
     let reads = || ToolAnnotations::new().read_only(true).open_world(false);

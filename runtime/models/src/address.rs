@@ -1,13 +1,13 @@
-//! Compares the server that a worker's agent has addressed with the URLs of providers.
+//! Matching of the server address that an SDK worker's agent used against provider URLs.
 
 use std::net::IpAddr;
 
 use reqwest::Url;
 
-/// Top-level domains that only private networks have.
+/// Top-level domains that exist only on private networks.
 const PRIVATE_DOMAINS: [&str; 7] = ["localhost", "local", "internal", "lan", "corp", "svc", "arpa"];
 
-/// The names under which frameworks know local servers.
+/// Names that agent frameworks use for local model servers.
 const LOCAL_SERVERS: [&str; 6] = ["ollama", "llamacpp", "lmstudio", "vllm", "localai", "localhost"];
 
 fn parse(address: &str) -> Option<Url> {
@@ -18,7 +18,8 @@ fn ip_of(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
 }
 
-/// Whether a host with an optional port, or a framework's name for a provider, means a local server.
+/// Whether `address` refers to a local server. It is a host with an optional port, or a framework's name for a
+/// provider.
 pub fn is_local(address: &str) -> bool {
     if let Some(name) = address.strip_suffix(".anthill.invalid") {
         return LOCAL_SERVERS
@@ -28,7 +29,7 @@ pub fn is_local(address: &str) -> bool {
     !address.is_empty() && parse(address).is_some_and(|url| !is_hosted(&url))
 }
 
-/// Whether a URL has a public domain name and a standard port, as those of all hosted providers have.
+/// Whether `url` looks like a hosted provider's: a public domain name and a standard port.
 pub(crate) fn is_hosted(url: &Url) -> bool {
     let domain = url.host_str().and_then(|host| host.rsplit_once('.'));
     ip_of(url).is_none()
@@ -36,7 +37,7 @@ pub(crate) fn is_hosted(url: &Url) -> bool {
         && domain.is_some_and(|(_, top)| !PRIVATE_DOMAINS.contains(&top))
 }
 
-/// Whether a URL is at an address. One without a port matches any, because older SDKs send none.
+/// Whether `url` points at `address`. An address without a port matches any port, because older SDKs omit it.
 pub(crate) fn matches(address: &str, url: &Url) -> bool {
     let is_loopback =
         |url: &Url| url.host_str() == Some("localhost") || ip_of(url).is_some_and(|ip| ip.is_loopback());

@@ -1,7 +1,7 @@
-//! `builtin/extract`: a program that stands in for a model; no language model, no network, no cost.
+//! The `builtin/extract` provider: a free, offline substitute for a language model.
 //!
-//! What it answers is not known here: the composition root hands the program in, and bundles bring the roles whose requests
-//! it understands. Here it is counted, priced and kept from taking every processor.
+//! The composition root supplies the function that produces responses, and bundles supply the roles whose requests it
+//! understands. This module counts tokens, prices the calls and limits CPU use.
 
 use std::sync::Arc;
 
@@ -22,7 +22,6 @@ use crate::{estimate, processors};
 /// The name of the only model of this provider.
 pub(crate) const EXTRACT: &str = "extract";
 
-/// The provider.
 pub(crate) struct Builtin {
     answerer: Answerer,
     catalog: Arc<Catalog>,
@@ -30,7 +29,7 @@ pub(crate) struct Builtin {
 }
 
 impl Builtin {
-    /// The provider, with the prices in case its operator charges for it.
+    /// Creates the provider. `catalog` supplies the price, in case the operator charges for this model.
     pub(crate) fn new(answerer: Answerer, catalog: Arc<Catalog>) -> Self {
         Self {
             answerer,
@@ -39,7 +38,7 @@ impl Builtin {
         }
     }
 
-    /// Answers a request that has its turn.
+    /// Generates the response. The caller must already hold a request slot.
     pub(crate) async fn answer(
         &self,
         request: Arc<ModelRequest>,
@@ -96,7 +95,7 @@ impl Provider for Builtin {
     }
 }
 
-/// Runs `work` where it may take its time; in place where there is no such pool.
+/// Runs `work` on Tokio's blocking pool, or inline if there is no Tokio runtime.
 async fn on_blocking_pool<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ModelError> {

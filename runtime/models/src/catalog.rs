@@ -1,4 +1,5 @@
-//! The prices, limits and options of models: from the configuration first, then from the newer price table.
+//! The model catalog: prices, limits and options. The configuration takes precedence, followed by the newer price
+//! table.
 
 mod litellm;
 mod table;
@@ -14,7 +15,7 @@ use crate::config::{BUILTIN, ModelOptions, ModelsConfig, PriceConfig, SCRIPTED};
 
 pub use table::{PriceTable, TableError};
 
-/// The facts about models. They may change while providers use them.
+/// The prices, limits and options of all models. They can be replaced while providers use them.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog(RwLock<Sources>);
 
@@ -24,26 +25,23 @@ struct Sources {
     imported: Option<PriceTable>,
 }
 
-/// The facts about one model.
+/// The price and options of one model.
 #[derive(Debug, Clone, Default)]
 pub struct ModelFacts {
-    /// Its price, if it is known.
     pub price: Option<PriceConfig>,
-    /// Where the price comes from, for people.
+    /// The origin of the price, for display.
     pub source: &'static str,
-    /// Its options, with the limits that a price table knows.
+    /// The configured options, with missing limits filled in from a price table.
     pub options: ModelOptions,
 }
 
 impl Catalog {
-    /// The catalog of a configuration.
     pub(crate) fn new(config: &ModelsConfig) -> Self {
         let catalog = Self::default();
         catalog.change(config);
         catalog
     }
 
-    /// Replaces the configuration.
     pub(crate) fn change(&self, config: &ModelsConfig) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).config = config.clone();
     }
@@ -71,7 +69,6 @@ impl Catalog {
             .collect()
     }
 
-    /// Returns the facts about a model.
     pub(crate) fn facts(&self, model: &ModelName) -> ModelFacts {
         self.facts_at(model, SystemClock::new().now())
     }
@@ -86,7 +83,7 @@ impl Catalog {
             ..ModelFacts::default()
         };
         let now = now.to_string();
-        // Of two tables, the one with the later knowledge of the price counts.
+        // If both tables list the model, use the one whose price is more recent.
         let listed = names.iter().find_map(|name| {
             let found = sources
                 .tables()
@@ -112,11 +109,10 @@ impl Catalog {
         facts
     }
 
-    /// The price of a model, if it is known.
     pub(crate) fn price(&self, model: &ModelName) -> Option<Price> {
         let price = self.facts(model).price;
         if matches!(model.provider(), BUILTIN | SCRIPTED) {
-            // They are free by default, and have no cache.
+            // These providers are free by default and have no prompt cache.
             let price = price.unwrap_or_default();
             return Some(Price::flat(
                 price.usd_per_million_in.0,
@@ -139,7 +135,7 @@ impl Sources {
     }
 }
 
-/// Returns a model's name without the date of a snapshot, as in `-2026-04-23` or `-20260423`.
+/// Strips a snapshot date, such as `-2026-04-23` or `-20260423`, from a model name.
 fn undated(name: &str) -> &str {
     let fits = |(letter, wanted): (u8, u8)| {
         if wanted == b'N' {

@@ -1,6 +1,6 @@
-//! The `[models]` table of the configuration: providers, options of models, prices and scripts.
+//! The `[models]` table of the configuration: providers, model options, prices and scripts.
 //!
-//! Every key of a provider has a default that depends on its kind and name, so the table may be empty.
+//! Every provider setting has a default that depends on the provider's kind and name, so the table may be empty.
 
 mod extras;
 mod price;
@@ -26,9 +26,9 @@ pub(crate) use extras::Extras;
 pub use extras::ModelOptions;
 pub use price::{LongContextPrice, PriceConfig};
 
-/// The provider that is compiled in and is no language model.
+/// The name of the compiled-in provider, which is not a language model.
 pub(crate) const BUILTIN: &str = "builtin";
-/// The provider that answers from a file.
+/// The name of the provider that plays back responses from a file.
 pub(crate) const SCRIPTED: &str = "scripted";
 
 /// The providers that exist without configuration.
@@ -41,7 +41,7 @@ const PRESETS: [(&str, ProviderKind); 3] = [
 const RETRIES_MAX_LIMIT: u32 = 20;
 const CONCURRENCY_MAX_LIMIT: u32 = 1024;
 
-/// Looks up a key, or a proxy, by the name of its environment variable.
+/// Looks up an environment variable, such as an API key or a proxy URL.
 pub type KeyResolver = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// Model providers and prices.
@@ -98,11 +98,12 @@ pub struct ProviderConfig {
     /// Query parameters added to every request. Default: none.
     #[serde(default)]
     pub query: BTreeMap<String, String>,
-    /// Features that clients of the model endpoint may use, such as `web_search` or `service_tier`, each with the dollars that a
-    /// call is charged for it beside its tokens. Default: none.
+    /// Features that clients of the model endpoint may use, such as `web_search` or `service_tier`, each with the
+    /// dollars that a call is charged for it in addition to its tokens. Default: none.
     #[serde(default)]
     pub allow: BTreeMap<String, Usd>,
-    /// Whether the model endpoint refuses top-level fields that anthill does not know, instead of passing them on. Default: false.
+    /// Whether the model endpoint rejects top-level fields that anthill does not know, instead of passing them on.
+    /// Default: false.
     #[serde(default)]
     pub refuse_unknown_fields: bool,
     /// Whether to request prompt caching for tool loops and maps. Default: true.
@@ -161,7 +162,7 @@ pub enum ProviderKind {
 }
 
 impl ProviderKind {
-    /// The path of the protocol's operation below the base URL.
+    /// Returns the protocol's request path, relative to the base URL.
     pub(crate) const fn path(self) -> &'static str {
         match self {
             Self::Anthropic => "messages",
@@ -172,7 +173,7 @@ impl ProviderKind {
 }
 
 impl ProviderConfig {
-    /// A provider of this kind with every default.
+    /// Creates a configuration with default settings.
     pub fn new(kind: ProviderKind) -> Self {
         Self {
             kind,
@@ -202,7 +203,7 @@ impl ProviderConfig {
         }
     }
 
-    /// The environment variable with the key, if this provider needs one.
+    /// Returns the name of the environment variable that holds the API key, if the provider uses one.
     pub(crate) fn key_variable(&self, name: &str) -> Option<String> {
         let preset = match (name, self.kind) {
             ("anthropic", ProviderKind::Anthropic) => Some("ANTHROPIC_API_KEY"),
@@ -221,7 +222,7 @@ impl ProviderConfig {
         };
         match keys(&variable).map(|key| key.trim().to_owned()) {
             Some(key) if !key.is_empty() => Ok(Some(key)),
-            // A provider of this name at another address may be a gateway that needs no key.
+            // With a custom base URL, `gemini` may be a gateway that needs no key.
             _ if name == "gemini" && self.key_env.is_none() && self.base_url.is_some() => Ok(None),
             _ => Err(ModelError::KeyMissing {
                 provider: name.to_owned(),
@@ -230,7 +231,7 @@ impl ProviderConfig {
         }
     }
 
-    /// Returns what the provider adds to every request.
+    /// Returns the body fields, headers and query parameters that the provider adds to every request.
     pub(crate) const fn extras(&self) -> Extras<'_> {
         Extras {
             body: &self.body,
@@ -239,7 +240,6 @@ impl ProviderConfig {
         }
     }
 
-    /// Returns the same provider at another base URL.
     pub(crate) fn at(&self, base_url: &str) -> Self {
         Self {
             base_url: Some(base_url.to_owned()),
@@ -247,13 +247,13 @@ impl ProviderConfig {
         }
     }
 
-    /// Where requests of the configured protocol are sent.
+    /// Returns the request URL for the configured protocol.
     pub(crate) fn endpoint(&self, name: &str) -> Result<Url, ConfigError> {
         self.url(name, self.kind.path())
     }
 
-    /// Returns the URL of an operation, such as `embeddings`. The base URL may already end in the path of a protocol, as
-    /// Azure's portal shows it.
+    /// Returns the URL of an operation, such as `embeddings`. The base URL may already end in a protocol's path, as it
+    /// does in Azure's portal.
     pub(crate) fn url(&self, name: &str, operation: &str) -> Result<Url, ConfigError> {
         let base = match (&self.base_url, self.kind) {
             (Some(base), _) => base.as_str(),
@@ -356,7 +356,7 @@ impl ProviderConfig {
 }
 
 impl ModelsConfig {
-    /// Every remote provider by name: the presets, and the configured ones.
+    /// Returns all remote providers by name, both preset and configured.
     pub fn all_providers(&self) -> BTreeMap<String, ProviderConfig> {
         let mut all =
             BTreeMap::from(PRESETS.map(|(name, kind)| (name.to_owned(), ProviderConfig::new(kind))));
@@ -364,14 +364,14 @@ impl ModelsConfig {
         all
     }
 
-    /// Every remote provider and the built-in one by name, with the number of requests that each takes at once.
+    /// Returns the name and concurrency limit of every remote provider and of the built-in one.
     pub fn concurrency(&self) -> impl Iterator<Item = (String, usize)> {
         let all = self.all_providers().into_iter();
         all.map(|(name, provider)| (name, provider.concurrency_max as usize))
             .chain([(BUILTIN.to_owned(), processors::answers())])
     }
 
-    /// Refuses what cannot work, before anything runs on it.
+    /// Validates the providers, model options and prices.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         for (name, provider) in &self.providers {
             if name == BUILTIN || name == SCRIPTED {
@@ -407,89 +407,60 @@ impl ModelsConfig {
     }
 }
 
-/// Failed to take over the `[models]` table.
+/// An error applying the `[models]` table.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// A configured provider has the name of a compiled-in one.
     #[error("the provider name `{name}` is taken by a built-in provider")]
-    Reserved {
-        /// The name.
-        name: String,
-    },
-    /// A provider's name that neither a model's name nor the scope of a hold could hold.
+    Reserved { name: String },
+    /// A provider name that is not valid in a model name or in the scope of a hold.
     #[error("invalid provider name `{name}`: expected 1 to 63 letters, digits, `-`, `_` and `.`")]
-    ProviderName {
-        /// The name.
-        name: String,
-    },
-    /// A base URL that cannot be used.
+    ProviderName { name: String },
+    /// An invalid base URL.
     #[error("the base_url of the provider `{provider}` cannot be used: {detail}")]
-    BaseUrl {
-        /// The provider.
-        provider: String,
-        /// Why.
-        detail: String,
-    },
-    /// A number or a time out of range.
+    BaseUrl { provider: String, detail: String },
+    /// A number or duration is out of range.
     #[error("{key} of the provider `{provider}` is out of range: expected {allowed}")]
     Range {
-        /// The provider.
         provider: String,
-        /// The key.
         key: &'static str,
-        /// What is allowed.
         allowed: String,
     },
-    /// Options or request additions that cannot be used.
+    /// Invalid settings for a provider or a model.
     #[error("invalid `[{table}]`: {detail}")]
     Entry {
-        /// The table of the configuration.
         table: String,
-        /// What is wrong, and what to do about it.
+        /// The problem and how to fix it.
         detail: String,
     },
-    /// A price for something that is no model name.
+    /// A price is keyed by an invalid model name.
     #[error("invalid model name in a price: {detail}")]
-    PriceName {
-        /// What is wrong with it.
-        detail: String,
-    },
+    PriceName { detail: String },
     /// A price for a provider that does not exist.
     #[error("the price of `{model}` refers to an unknown provider; known: {known}")]
     PriceProvider {
-        /// The model.
         model: String,
-        /// The providers that there are.
+        /// The known providers, separated by commas.
         known: String,
     },
-    /// A proxy that cannot be used; its URL is not repeated, for it may hold a password.
+    /// An invalid proxy. Its URL is omitted because it may contain a password.
     #[error("the proxy of the provider `{provider}`, set by {named_by}, cannot be used: {detail}")]
     Proxy {
-        /// The provider.
         provider: String,
-        /// The environment variable or the key.
+        /// The environment variable or configuration key that set the proxy.
         named_by: String,
-        /// Why.
         detail: String,
     },
-    /// A file of certificates that cannot be used.
+    /// An unusable certificate file.
     #[error("the ca_file `{}` of the provider `{provider}` cannot be used: {detail}", path.display())]
     CaFile {
-        /// The provider.
         provider: String,
-        /// The file.
         path: PathBuf,
-        /// Why.
         detail: String,
     },
     /// The HTTP client cannot be built.
     #[error("the HTTP client of the provider `{provider}` cannot be built: {detail}")]
-    Client {
-        /// The provider.
-        provider: String,
-        /// Why.
-        detail: String,
-    },
+    Client { provider: String, detail: String },
 }
 
 impl From<ConfigError> for UserError {

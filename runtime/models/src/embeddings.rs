@@ -1,12 +1,11 @@
-//! Embeddings by the `/v1/embeddings` of `OpenAI`, which many servers offer: texts go out in batches, directions come
-//! back with eight bits per number.
+//! A client for `OpenAI`'s `/v1/embeddings` API, which many servers offer.
 //!
-//! On the same plumbing as the chat providers: the same limits on time and size, the same tries and waits, the same
-//! redaction. Eight bits are enough for a ranking and a quarter of the room. What a server answers is held to what was
-//! asked: one vector per text, all of one length for as long as the client lives, every number finite.
+//! Texts are sent in batches, with the same timeouts, size limits, retries and redaction as chat requests. Vectors are
+//! quantized to eight bits per component, which is enough for ranking and takes a quarter of the space. Responses are
+//! validated: one vector per text, the same length for the lifetime of the client, and only finite numbers.
 //!
-//! A daemon may be told of another address or key of the provider. The model stays the same: what it has made is kept, and
-//! cannot be compared with what another one makes.
+//! A daemon can reload the provider's address or key. The model never changes, because its vectors are stored and
+//! cannot be compared with another model's.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,16 +30,15 @@ use crate::remote::credentials::Credentials;
 use crate::remote::exchange::{Exchange, ExchangeParts};
 use crate::remote::failure::Failure;
 
-/// Texts of one request.
+/// Maximum number of texts per request.
 const BATCH_MAX: usize = 64;
-/// Most texts of one call.
+/// Maximum number of texts per call.
 const TEXTS_MAX: usize = 4096;
-/// Most bytes of one text; a signal has 600, a task's text some thousand.
+/// Maximum size of one text. A signal has 600 bytes, and a task's text a few thousand.
 const TEXT_BYTES_MAX: usize = 8192;
-/// Most numbers of a vector.
 const DIMENSIONS_MAX: usize = 4096;
 
-/// Vectors, and the tokens of their texts if the server has counted them.
+/// Vectors, and the number of input tokens if the server reported it.
 pub(crate) type CountedVectors = (Vec<Vec<i8>>, Option<u64>);
 
 /// The embedding model.
@@ -76,7 +74,8 @@ impl EmbeddingsConfig {
         (is_name(owner) && is_name(name)).then_some(&self.model)
     }
 
-    /// Resolves a static model's folder against that of the configuration file. An existing folder takes precedence over the hub.
+    /// Resolves a static model's folder relative to `base`, the directory of the configuration file. An existing folder
+    /// takes precedence over the hub.
     pub fn resolve_folder(&mut self, base: &Path) {
         // The leading dot keeps a relative path from looking like a name on the hub.
         let folder: PathBuf = Path::new(".").join(base).join(&self.model).components().collect();
@@ -86,21 +85,21 @@ impl EmbeddingsConfig {
     }
 }
 
-/// A client for embeddings.
+/// A client for a provider's embeddings API.
 pub struct Embeddings {
     provider: String,
     config: EmbeddingsConfig,
     keys: KeyResolver,
     clock: Arc<dyn Clock>,
     server: Mutex<Arc<EmbeddingsServer>>,
-    /// Fixed by the first answer: vectors of two lengths cannot be compared.
+    /// Set by the first response, because vectors of different lengths cannot be compared.
     dimensions: OnceLock<usize>,
     /// Reports the first failure after a success.
     report: fn(&str),
     is_failing: AtomicBool,
 }
 
-/// Who makes embeddings, as the configuration of the provider describes it.
+/// The connection settings and HTTP client for an embeddings provider.
 pub struct EmbeddingsServer {
     config: ProviderConfig,
     exchange: Exchange,
@@ -124,7 +123,7 @@ struct Embedded {
 }
 
 impl Embeddings {
-    /// Builds the client; nothing is sent yet.
+    /// Creates the client without sending a request.
     pub fn new(
         config: EmbeddingsConfig,
         models: &ModelsConfig,
@@ -145,14 +144,15 @@ impl Embeddings {
         })
     }
 
-    /// Sets the function that tells a person when embeddings start to fail. Work goes on without them, so nothing else does.
+    /// Sets the callback that warns the user when embeddings start to fail. Jobs continue without embeddings, so the
+    /// failure is not reported elsewhere.
     #[must_use]
     pub fn reporting_to(self, report: fn(&str)) -> Self {
         Self { report, ..self }
     }
 
-    /// Its provider as another configuration describes it, or why it could not be asked then. One of which that says the same
-    /// stays as it is. It counts when it is [taken](Self::take).
+    /// Returns the server that `models` describes, or an error if it is unusable. If the provider's settings are
+    /// unchanged, returns the current server with renewed credentials. Pass the result to [`Self::take`] to use it.
     pub fn renewed(&self, models: &ModelsConfig) -> Result<Arc<EmbeddingsServer>, ModelError> {
         let name = &self.provider;
         let present = Arc::clone(&self.server());
@@ -164,7 +164,7 @@ impl Embeddings {
         Ok(Arc::new(server))
     }
 
-    /// Asks this one from now on. Calls that are under way end as they began.
+    /// Sends future requests to `server`. Requests in flight finish on the previous one.
     pub fn take(&self, server: Arc<EmbeddingsServer>) {
         *self.server() = server;
     }
@@ -173,12 +173,12 @@ impl Embeddings {
         self.server.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The direction of each text, in order: numbers from -127 to 127, of which the largest is one of the two.
+    /// Returns one vector per text, in order. Each is scaled so that its largest component is 127 or -127.
     pub async fn embed(&self, texts: &[String]) -> Result<Vec<Vec<i8>>, ModelError> {
         Ok(self.batches(texts).await?.0)
     }
 
-    /// Returns the vectors with their tokens, and reports the first of a series of failures.
+    /// Returns the vectors and the token count, and reports the first of a series of failures.
     pub async fn embed_counted(&self, texts: &[String]) -> Result<CountedVectors, KnowledgeError> {
         let vectors = self.batches(texts).await;
         let was_failing = self.is_failing.swap(vectors.is_err(), Ordering::Relaxed);
@@ -190,7 +190,7 @@ impl Embeddings {
         }
         vectors.map_err(|error| match error {
             ModelError::Unavailable { .. } => KnowledgeError::Away,
-            // What the provider said may repeat a text.
+            // The provider's message may quote an input text.
             ModelError::Refused { provider, .. } => KnowledgeError::Refused {
                 detail: format!("the provider `{provider}` rejected the embedding request"),
             },
@@ -200,7 +200,7 @@ impl Embeddings {
         })
     }
 
-    /// Returns the name under which the model has its price.
+    /// Returns the model name used to look up the price.
     pub fn model(&self) -> ModelName {
         format!("{}/{}", self.provider, self.config.model)
             .parse()
@@ -284,9 +284,9 @@ impl Embeddings {
         }
     }
 
-    /// The vectors of an answer, in the order of the texts.
+    /// Parses a response and returns its vectors in the order of the texts.
     fn vectors(&self, bytes: &[u8], texts: usize) -> Result<CountedVectors, Failure> {
-        // The answer itself is not shown: it may hold the texts.
+        // The error omits the response, which may contain the input texts.
         let mut answer: Answer = serde_json::from_slice(bytes).map_err(|error| {
             Failure::malformed(format!(
                 "expected a list of embeddings at line {} column {}",
@@ -378,7 +378,8 @@ impl Embedder for Embeddings {
     }
 }
 
-/// Scales a vector so that its largest number becomes 127 or -127; the angle to others stays within a degree.
+/// Scales a vector so that its largest component becomes 127 or -127. Angles between vectors change by less than a
+/// degree.
 fn eight_bits(numbers: &[f64]) -> Result<Vec<i8>, Failure> {
     if numbers.len() > DIMENSIONS_MAX {
         return Err(Failure::malformed(format!(

@@ -1,7 +1,8 @@
-//! What a request can cost at most, from its bytes alone.
+//! Token and cost estimates for a request, based only on its size in bytes.
 //!
-//! No tokenizer: there is one per model family, and a wrong one is worse than a bound. Two bytes a token is above what
-//! common tokenizers need for prose, code and JSON (about four), and near it for dense text such as long numbers.
+//! No tokenizer is used, because each model family has its own and a wrong one is worse than an upper bound. Assuming
+//! two bytes per token overestimates prose, code and JSON (about four), and is close for dense text such as long
+//! numbers.
 
 use std::time::Duration;
 
@@ -11,24 +12,24 @@ use anthill_contracts::ports::tool::json_bytes;
 
 const BYTES_PER_TOKEN_MIN: u64 = 2;
 const BYTES_PER_TOKEN_USUAL: u64 = 4;
-/// Above the speed of the models that hide their reasoning.
+/// An upper bound on the output speed of models that hide their reasoning.
 const HIDDEN_TOKENS_PER_SECOND_MAX: u32 = 1000;
 const TOKENS_PER_MESSAGE: u64 = 16;
-/// Shorter prompts fit every context.
+/// Prompts shorter than this fit in every context window.
 const TRUNCATED_BYTES_MIN: u64 = 8 * 1024;
 /// The first code point of the CJK blocks.
 const CJK_START: char = '\u{2e80}';
 
-/// Tokens of an image: above what current models count for the largest one that they accept.
+/// An upper bound on the tokens that current models count for the largest image they accept.
 const TOKENS_PER_IMAGE_MAX: u64 = 12_000;
 const TOKENS_PER_IMAGE_USUAL: u64 = 1_500;
 
-/// The most that this request can cost, one step included.
+/// Returns the maximum cost of `request`, including one step.
 pub(crate) fn worst_case(request: &ModelRequest, price: Option<Price>) -> WorstCase {
     worst_case_at(request, request.answer_tokens_max, price)
 }
 
-/// The most that this request can cost under this output limit.
+/// Like [`worst_case`], but with `limit` as the output limit.
 pub(crate) fn worst_case_at(request: &ModelRequest, limit: u32, price: Option<Price>) -> WorstCase {
     let tokens_in = prompt_tokens_max(request);
     let rates = price.unwrap_or_default().dearest(tokens_in);
@@ -46,7 +47,7 @@ pub(crate) fn worst_case_at(request: &ModelRequest, limit: u32, price: Option<Pr
     }
 }
 
-/// What this usage costs, one step included.
+/// Returns the cost of `usage`, including one step.
 pub(crate) fn cost(usage: &Usage, price: Option<Price>) -> Amount {
     Amount {
         tokens_in: usage.tokens_in,
@@ -57,10 +58,11 @@ pub(crate) fn cost(usage: &Usage, price: Option<Price>) -> Amount {
     }
 }
 
-/// A bound on the tokens of the prompt.
+/// Returns an upper bound on the prompt's token count.
 pub(crate) fn prompt_tokens_max(request: &ModelRequest) -> u64 {
     let messages = count(request.turns()) + 1;
-    // The tokens of a file do not follow from its size. They are usually fewer than this, and an overrun is booked.
+    // A file's token count cannot be derived from its size. It is usually below this estimate, and any overrun is
+    // charged.
     let files = request
         .raw
         .as_ref()
@@ -70,23 +72,24 @@ pub(crate) fn prompt_tokens_max(request: &ModelRequest) -> u64 {
         + TOKENS_PER_IMAGE_MAX * images(request)
 }
 
-/// Usual tokens of a prompt, for providers that do not count any.
+/// Estimates the prompt's token count, for providers that do not report one.
 pub(crate) fn prompt_tokens_usual(request: &ModelRequest) -> u64 {
     prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_USUAL) + TOKENS_PER_IMAGE_USUAL * images(request)
 }
 
-/// Returns the most tokens that a model can have produced in a try that lasted so long and showed so many bytes. The time bounds its
-/// hidden reasoning.
+/// Returns an upper bound on the output tokens of an attempt, given its visible output and its duration. The duration
+/// bounds hidden reasoning.
 pub(crate) fn produced_tokens_max(shown_bytes: u64, lasted: Duration) -> u64 {
     let hidden = (lasted * HIDDEN_TOKENS_PER_SECOND_MAX).as_secs();
     shown_bytes.div_ceil(BYTES_PER_TOKEN_MIN) + hidden + 1
 }
 
-/// Whether a server that counted this many prompt tokens has probably dropped part of the prompt, as Ollama does beyond its
-/// context size.
+/// Whether a server that reported `tokens_in` prompt tokens has probably dropped part of the prompt, as Ollama does
+/// beyond its context size.
 ///
-/// No tokenizer packs more than eight letters of real text into a token on average, once runs of one character are collapsed. A
-/// CJK character counts as two letters. A count that sits at a power of two is a context size, so less evidence is needed then.
+/// No tokenizer averages more than eight characters of real text per token, once runs of one character are collapsed. A
+/// CJK character counts as two. A count close to a power of two suggests a context size, so the threshold is lower in
+/// that case.
 pub(crate) fn is_truncated(request: &ModelRequest, tokens_in: u64) -> bool {
     let texts = || {
         request

@@ -15,19 +15,17 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A failed download.
 #[derive(Debug, thiserror::Error)]
 pub enum HubError {
-    /// The endpoint is malformed.
     #[error("`HF_ENDPOINT` is not a URL")]
     Endpoint,
     /// The proxy is malformed, or no certificate is available.
     #[error(transparent)]
     Proxy(#[from] ConfigError),
-    /// The hub refused a file.
+    /// The hub returned a status other than 200 for the named file.
     #[error("the hub returned {1} for {0} (a private model needs `HF_TOKEN`)")]
     Status(String, StatusCode),
-    /// A file exceeds the limit.
+    /// The named file exceeds the size limit.
     #[error("{0} is larger than 1 GiB")]
     TooLarge(String),
-    /// The connection failed.
     #[error("the download failed: {0}")]
     Transport(String),
 }

@@ -1,10 +1,10 @@
-//! Model providers, behind the model port of `contracts`.
+//! Model providers that implement the model port of `contracts`.
 //!
-//! [`Registry`] finds a model's provider and price. A provider is remote (Anthropic Messages, `OpenAI` Responses or Chat Completions),
-//! `builtin/extract`, or `scripted`, which plays responses, delays and faults from a file.
+//! [`Registry`] looks up a model's provider and price. A provider is remote (Anthropic Messages, `OpenAI` Responses or
+//! Chat Completions), `builtin/extract`, or `scripted`, which plays back responses, delays and faults from a file.
 //!
-//! The crate never reads the environment, logs no prompt, response or key, and returns no response whose end it has not seen. All that
-//! a provider sends has a size limit.
+//! The crate never reads the environment, never logs a prompt, response or key, and never returns an incomplete
+//! response. Everything that a provider sends is subject to a size limit.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 

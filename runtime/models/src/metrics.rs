@@ -1,4 +1,4 @@
-//! Names of this crate's metrics, and what they mean. The label `provider` is bounded by the configuration.
+//! Metric names and descriptions. The configuration bounds the cardinality of the `provider` label.
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
@@ -10,21 +10,21 @@ pub const TOKENS_TOTAL: &str = "anthill_models_tokens_total";
 pub const CACHE_TOKENS_TOTAL: &str = "anthill_models_cache_tokens_total";
 /// Dollars that prompt caching saved, net of the surcharge for writes, by `provider`.
 pub const CACHE_SAVED_DOLLARS: &str = "anthill_models_cache_saved_dollars";
-/// Repeated tries by `provider`.
+/// Retries by `provider`.
 pub const RETRIES_TOTAL: &str = "anthill_models_retries_total";
-/// Failures by `provider` that were told at once, or repeated late, because there were too many retries already.
+/// Retries that the retry budget denied or delayed, by `provider`.
 pub const REFUSED_RETRIES_TOTAL: &str = "anthill_models_refused_retries_total";
-/// Models by `provider` that are out of order, and are asked one request at a time.
+/// Models whose circuit breaker is open, by `provider`. They get one request at a time.
 pub const OPEN_BREAKERS: &str = "anthill_models_open_breakers";
-/// Time that tries waited for their turn by `provider`: for others, for its rate, or because it was out of order.
+/// Time that attempts were queued by the concurrency limit, the rate limit or the circuit breaker, by `provider`.
 pub const PACE_SECONDS: &str = "anthill_models_pace_seconds";
-/// Time from a request to its answer by `provider`, retries and waits included, waiting for other requests too.
+/// Time from request to response by `provider`, including retries, backoff and queueing.
 pub const REQUEST_SECONDS: &str = "anthill_models_request_seconds";
 
-/// What becomes of requests.
+/// The values of the `outcome` label.
 const OUTCOMES: [&str; 6] = ["ok", "key", "account", "refused", "unavailable", "malformed"];
 
-/// Tells the exporter what the metrics mean; called once at start.
+/// Registers the metric descriptions. Call it once at startup.
 pub fn describe() {
     describe_counter!(
         REQUESTS_TOTAL,
@@ -69,8 +69,8 @@ pub fn describe() {
     );
 }
 
-/// Counts what goes through a provider from the moment at which its name is known. A counter that appears with its first event
-/// shows no increase, and its alert stays silent.
+/// Initializes a provider's metrics to zero. A counter that first appears with its first event shows no increase, so
+/// its alert would not fire.
 pub(crate) fn provider_known(name: &str) {
     for outcome in OUTCOMES {
         counter!(REQUESTS_TOTAL, "provider" => name.to_owned(), "outcome" => outcome).increment(0);

@@ -1,15 +1,14 @@
-//! How many answers the built-in model works on at once. Apart from it, because the configuration tells this too, and is read by
-//! the model.
+//! The concurrency limit of the built-in model. It is a separate module because the configuration also reports it, and
+//! the model depends on the configuration.
 
-/// An answer takes a processor to itself; more at a time than this would only fill the pool of blocking threads.
+/// Each response occupies one CPU. A higher limit would only fill the blocking thread pool.
 const CONCURRENCY_MAX: usize = 16;
 
-/// Answers that are worked on at once on this machine.
+/// Returns the number of responses that this machine generates concurrently.
 pub(crate) fn answers() -> usize {
     at_once(std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
 }
 
-/// Answers that are worked on at once where there are this many processors.
 fn at_once(processors: usize) -> usize {
     processors.min(CONCURRENCY_MAX)
 }

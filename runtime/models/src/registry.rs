@@ -1,11 +1,11 @@
-//! Finds the provider of a model by its name, and knows what models cost.
+//! The model registry: resolves model names to providers and prices.
 //!
-//! Providers are built when they are first asked for, so a missing key troubles only the jobs that need it. Each is
-//! built once: its limit on concurrent requests holds for all jobs of the node together. A daemon may be given another
-//! configuration; it reaches those who hold the registry, and spares the providers that it leaves as they are.
+//! Providers are built on first use, so a missing key affects only the jobs that need it. Each is built once, so its
+//! concurrency limit is shared by all jobs of the node. A daemon can reload the configuration in place, and providers
+//! whose settings did not change are reused.
 //!
-//! In a fleet, a daemon asks it for [`Registry::news`] ten times a second, sends them to all other nodes, and hands theirs to
-//! [`Registry::hear`].
+//! In a fleet, a daemon polls [`Registry::news`] ten times a second, sends the result to all other nodes, and passes
+//! their updates to [`Registry::hear`].
 
 mod metered;
 
@@ -30,13 +30,13 @@ use crate::route::{Route, Way};
 use crate::scripted::Scripted;
 use crate::{KeyResolver, address};
 
-/// Most script files that are held open at a time.
+/// Maximum number of scripts loaded at once.
 const SCRIPTS_MAX: usize = 64;
 
-/// How alike a known name must be to be suggested, from 0 to 1.
+/// Minimum similarity, from 0 to 1, for a known name to be suggested.
 const SUGGESTION_MIN: f64 = 0.7;
 
-/// The models of a node.
+/// The providers and model catalog of a node.
 pub struct Registry {
     known: Mutex<Known>,
     keys: KeyResolver,
@@ -47,13 +47,13 @@ pub struct Registry {
     peers: Arc<Mutex<Peers>>,
 }
 
-/// What is configured, and what of it has been asked for. One lock is around both, so that no provider is built of a
-/// configuration that has gone.
+/// The configuration and the providers built from it. They share one lock, so that no provider is built from a replaced
+/// configuration.
 struct Known {
     config: ModelsConfig,
-    /// Every remote provider, those that need no configuration too.
+    /// All remote providers, including the presets.
     remotes: BTreeMap<String, ProviderConfig>,
-    /// The names of those that have their key, once that was checked.
+    /// The providers that have a key or need none. Computed on first use.
     with_keys: Option<BTreeSet<String>>,
     built: Built,
 }
@@ -72,7 +72,7 @@ impl Known {
         }
     }
 
-    /// The refusal of a model that there is not, with what there is.
+    /// Returns the error for an unknown model, which lists the known names and may suggest one.
     fn unknown(&self, model: &ModelName) -> ModelError {
         let mut known: Vec<String> = vec![format!("{BUILTIN}/{EXTRACT}")];
         known.extend(self.remotes.keys().map(|name| format!("{name}/MODEL")));
@@ -101,14 +101,14 @@ impl Known {
     }
 }
 
-/// Providers that have been asked for.
+/// The providers that have been used so far.
 #[derive(Default)]
 struct Built {
     remotes: BTreeMap<String, BuiltRemote>,
     scripts: BTreeMap<String, Arc<dyn Provider>>,
 }
 
-/// A remote provider, and what lets requests out to it.
+/// A remote provider with its limiters and credentials.
 struct BuiltRemote {
     provider: Arc<dyn Provider>,
     limiters: Arc<Limiters>,
@@ -116,7 +116,7 @@ struct BuiltRemote {
 }
 
 impl Registry {
-    /// Takes over the configuration, with the program that answers as `builtin/extract`; refuses one that cannot work.
+    /// Creates a registry, or fails if `config` is invalid. `answerer` produces the responses of `builtin/extract`.
     pub fn new(
         config: ModelsConfig,
         keys: KeyResolver,
@@ -138,8 +138,10 @@ impl Registry {
         })
     }
 
-    /// Goes by another configuration from now on, or refuses one that cannot work and keeps its own. A provider of which it
-    /// says the same stays as it is, with what it has learned, and reads its key again; calls that are under way end as they began.
+    /// Replaces the configuration. If `config` is invalid, the old one stays in effect.
+    ///
+    /// A provider whose settings did not change keeps its learned state and rereads its key. Calls in flight finish
+    /// with the old settings.
     pub fn change(&self, config: ModelsConfig) -> Result<(), ConfigError> {
         config.check()?;
         let mut new = Known::new(config);
@@ -177,7 +179,7 @@ impl Registry {
         self.catalog.dates()
     }
 
-    /// Which way a provider is reached; `None` for one that is asked over no network.
+    /// Returns the network route to a provider, or `None` if `name` is not a remote provider.
     pub fn route(&self, name: &str) -> Option<Result<Route, ConfigError>> {
         let config = self.known().remotes.get(name)?.clone();
         let found = config
@@ -191,7 +193,7 @@ impl Registry {
         self.known().config.providers.keys().cloned().collect()
     }
 
-    /// Returns the configured providers at a host with an optional port.
+    /// Returns the configured providers whose URL matches `server`, a host with an optional port.
     pub fn providers_at(&self, server: &str) -> Vec<String> {
         let known = self.known();
         let providers = known.config.providers.iter();
@@ -223,7 +225,7 @@ impl Registry {
         self.known().remotes.keys().cloned().chain(local).collect()
     }
 
-    /// Returns the remote providers that had their key, or need none, when first asked after the last [change](Self::change).
+    /// Returns the remote providers that have a key or need none. The result is cached until the next [`Self::change`].
     pub fn providers_with_keys(&self) -> BTreeSet<String> {
         let mut known = self.known();
         let Known {
@@ -238,7 +240,7 @@ impl Registry {
         with_keys.clone()
     }
 
-    /// Returns the models that have a price or options, at the providers that have their key.
+    /// Returns the models that have a price or options and whose provider has a key or needs none.
     pub fn known_models(&self) -> Vec<ModelName> {
         let providers = self.providers_with_keys();
         let models = self
@@ -256,7 +258,7 @@ impl Registry {
         self.known().config.scripts.keys().cloned().collect()
     }
 
-    /// The providers to which requests fail: since when, and how that shows.
+    /// Returns the name, start time and reason of each provider outage.
     pub fn outages(&self) -> Vec<(String, Timestamp, String)> {
         let known = self.known();
         let outages = known.built.remotes.iter().filter_map(|(name, remote)| {
@@ -266,19 +268,19 @@ impl Registry {
         outages.collect()
     }
 
-    /// Tells it the number of its node, by which the nodes of a fleet know which of them probes first in an outage.
+    /// Sets this node's number, which determines the order in which a fleet's nodes probe a provider during an outage.
     pub fn enter_fleet(&self, node: u64) {
         self.peers().here = node;
     }
 
-    /// What the other nodes are to hear now of the providers that this one asks; `None` while nothing is due.
+    /// Returns the status of the models that this node uses, to send to the other nodes, or `None` if no update is due.
     pub fn news(&self) -> Option<Vec<ProviderNews>> {
         let found = self.limiters().into_iter().flat_map(|limiters| limiters.news());
         let news: Vec<ProviderNews> = found.take(ProviderNews::MODELS_MAX).collect();
         self.peers().is_due(self.clock.mono(), &news).then_some(news)
     }
 
-    /// Takes in what another node says. It counts for those of its models that this node asks with the same key.
+    /// Applies a status update from node `from`. It affects the models that both nodes call with the same key.
     pub fn hear(&self, from: u64, news: Vec<ProviderNews>) {
         self.peers().hear(self.clock.mono(), from, news);
         for limiters in self.limiters() {

@@ -1,11 +1,12 @@
-//! A provider on the other end of an HTTP connection.
+//! Providers that are reached over HTTP.
 //!
-//! The client is our own on `reqwest`. `genai` bounds its streams in time but not in size, and cannot tell a cut stream from a
-//! finished one. The types of `async-openai` reject what compatible servers really send, and have no place for the fields that
-//! those want back.
+//! The client is built directly on `reqwest`. `genai` is not used because it limits its streams in time but not in
+//! size, and cannot distinguish a truncated stream from a finished one. The types of `async-openai` reject what
+//! compatible servers really send, and cannot hold the fields that those servers expect back.
 //!
-//! It streams also where no caller listens, unless a client's request passes through: silence is then told apart from slowness. An answer counts only when
-//! the model has said why it stopped; everything else is a failure.
+//! Except for pass-through requests, responses are streamed even if the caller ignores the deltas, so that a stalled
+//! server can be distinguished from a slow one. A response is complete only if it has a stop reason. Anything else is a
+//! failure.
 
 mod affinity;
 mod alike;
@@ -76,38 +77,33 @@ use crate::catalog::Catalog;
 use crate::config::{ConfigError, KeyResolver, ModelOptions, ProviderConfig, ProviderKind};
 use crate::estimate;
 
-/// The lowest output limit that a nearly full context window leads to. The estimate of the prompt is rough, so the server
-/// decides whether it fits.
+/// The lowest output limit used when the context window is nearly full. The prompt estimate is rough, so the server
+/// decides whether the request fits.
 const CONTEXT_ROOM_MIN: u32 = 512;
 
-/// What a remote provider is made of.
+/// The arguments of [`Remote::new`].
 pub(crate) struct RemoteParts {
-    /// Its name in the configuration.
     pub(crate) name: String,
-    /// Its configuration.
     pub(crate) config: ProviderConfig,
-    /// Its key, where it needs one.
     pub(crate) key: Option<String>,
-    /// The prices and options of models.
     pub(crate) catalog: Arc<Catalog>,
-    /// For its pace, and for dates in `Retry-After`.
+    /// Used for rate limiting and for dates in `Retry-After`.
     pub(crate) clock: Arc<dyn Clock>,
-    /// Looks up the variables that hold its key or name a proxy.
+    /// Looks up the environment variables for the key and the proxy.
     pub(crate) variables: KeyResolver,
-    /// What the nodes of a fleet say to each other.
+    /// The provider status shared with the other nodes of the fleet.
     pub(crate) peers: Arc<Mutex<Peers>>,
 }
 
-/// One remote provider.
+/// A provider that is reached over HTTP.
 pub(crate) struct Remote {
     name: String,
     config: ProviderConfig,
     exchange: Exchange,
     backoff: Backoff,
     catalog: Arc<Catalog>,
-    /// What its refusals have taught, by model.
+    /// The request format learned from the server's rejections, by model.
     dialects: Mutex<BTreeMap<String, Dialect>>,
-    /// Refusals since the last answer.
     alike: Alike,
     affinity: Affinity,
     warm_ups: WarmUps,
@@ -117,7 +113,7 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Builds the client; nothing is sent yet.
+    /// Creates the client without sending a request.
     pub(crate) fn new(parts: RemoteParts) -> Result<Self, ConfigError> {
         let RemoteParts {
             name,
@@ -155,17 +151,15 @@ impl Remote {
         })
     }
 
-    /// What lets its tries out.
     pub(crate) fn limiters(&self) -> Arc<Limiters> {
         Arc::clone(&self.limiters)
     }
 
-    /// Returns its credentials.
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
         self.exchange.credentials()
     }
 
-    /// Estimates a request's tokens, if that is all it asks and the provider has no way to count them.
+    /// Handles a token-count request with a local estimate if the provider cannot count tokens.
     fn answer_without_provider(&self, request: &ModelRequest) -> Option<ModelReply> {
         (counts_tokens(request) && self.config.kind != ProviderKind::Anthropic).then(|| ModelReply {
             raw: Some(Box::new(RawReply {
@@ -178,7 +172,7 @@ impl Remote {
     }
 }
 
-/// Whether a request only asks for the number of its tokens, which costs nothing.
+/// Whether the request only counts tokens, which is free.
 fn counts_tokens(request: &ModelRequest) -> bool {
     request
         .raw
@@ -195,7 +189,7 @@ fn free_step(request: &ModelRequest) -> ModelReply {
     }
 }
 
-/// Returns the output limit of a request, capped by what is known of its model.
+/// Returns the request's output limit, capped by the model's maximum and by its remaining context.
 fn capped_limit(request: &ModelRequest, options: &ModelOptions) -> u32 {
     let room = options.context_tokens.map(|context| {
         let prompt = u32::try_from(estimate::prompt_tokens_usual(request)).unwrap_or(u32::MAX);
@@ -207,7 +201,10 @@ fn capped_limit(request: &ModelRequest, options: &ModelOptions) -> u32 {
     caps.fold(request.answer_tokens_max, u32::min)
 }
 
-/// A role without tools gets `expand` for long input. It still runs on a server that takes none, with a warning.
+/// Whether the server rejected tools and the request's only tool is `expand`.
+///
+/// A role without tools gets `expand` for long input. It still runs, with a warning, on a server that has no tool
+/// support.
 fn rejects_paging(request: &ModelRequest, error: &str) -> bool {
     error.contains("tool") && matches!(&request.tools[..], [tool] if tool.name == EXPAND)
 }

@@ -1,12 +1,11 @@
-//! Which way a provider is reached: directly or through a proxy, and by whose certificates.
+//! Network routes to providers: direct or through a proxy, and the certificates to trust.
 //!
-//! A provider has one address, so the way is decided once, when its client is built, and the client then knows no other.
-//! The rules for `NO_PROXY` are those of `hyper-util`, which curl and most programs share. The environment is not read
-//! here: its variables come through the same closure as keys.
+//! A provider has one address, so its route is fixed when its client is built. `NO_PROXY` follows the rules of
+//! `hyper-util`, which match curl and most other programs. This module does not read the environment: variables come
+//! from the same closure as keys.
 //!
-//! A loopback address is never asked of a proxy that the environment names. A proxy for the way out is what the variable
-//! is for; it cannot know this machine's own servers, and a local model behind it would just not be found. A proxy that
-//! the configuration names for a provider is used for whatever address that provider has.
+//! A proxy from the environment is never used for a loopback address. It is meant for outbound traffic and could not
+//! reach a model on this machine. A proxy in a provider's configuration is used for any address.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -20,32 +19,30 @@ use rustls::pki_types::pem::PemObject as _;
 use crate::config::{ConfigError, KeyResolver, ProviderConfig};
 use crate::tls::{Roots, client_tls};
 
-/// Takes the proxy from the environment.
+/// The `proxy` value that selects the proxy from the environment.
 const FROM_ENVIRONMENT: &str = "env";
-/// Uses no proxy whatever the environment says.
+/// The `proxy` value that disables proxies, regardless of the environment.
 const NONE: &str = "none";
-/// Most bytes of a file of certificates.
 const CA_FILE_BYTES_MAX: u64 = 1024 * 1024;
-/// What a proxy is spoken to with.
+/// The supported proxy URL schemes.
 const SCHEMES: [&str; 6] = ["http", "https", "socks4", "socks4a", "socks5", "socks5h"];
 
-/// The way to one provider, as people are told it: without names of users and passwords.
+/// The route to a provider, for display. It contains no usernames or passwords.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
-    /// The host that is asked.
+    /// The provider's host, with its port unless that is the default.
     pub host: String,
-    /// The proxy, where there is one.
     pub proxy: Option<RouteProxy>,
-    /// The file of further certificates, where there is one.
+    /// The file of additional trusted certificates.
     pub ca_file: Option<PathBuf>,
 }
 
-/// A proxy, and who named it.
+/// A proxy and the setting that selected it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteProxy {
     /// Scheme, host and port.
     pub address: String,
-    /// The environment variable or the key of the configuration.
+    /// The environment variable or configuration key that set the proxy.
     pub named_by: String,
 }
 
@@ -66,19 +63,18 @@ impl fmt::Display for Route {
     }
 }
 
-/// A way with what a client needs to take it.
+/// A route with the proxy and certificates that a client needs to use it.
 #[derive(Clone)]
 pub(crate) struct Way {
-    /// What people are told.
     pub(crate) route: Route,
     proxy: Option<Proxy>,
     certificates: Vec<CertificateDer<'static>>,
-    /// Whether it involves no TLS.
+    /// Whether the route is plain HTTP without a proxy, and so needs no TLS.
     is_plain: bool,
 }
 
 impl Way {
-    /// Finds the way of a provider to its address.
+    /// Resolves the proxy and certificates for a provider's URL.
     pub(crate) fn find(
         name: &str,
         config: &ProviderConfig,
@@ -107,7 +103,7 @@ impl Way {
         })
     }
 
-    /// Builds a client that takes this way and no other.
+    /// Builds a client that uses only this route.
     pub(crate) fn take(self, name: &str, builder: ClientBuilder) -> Result<Client, ConfigError> {
         let failed = |error: &dyn fmt::Display| ConfigError::Client {
             provider: name.to_owned(),
@@ -119,7 +115,7 @@ impl Way {
             Roots::SystemAnd(self.certificates)
         };
         let tls = client_tls(roots).map_err(|error| failed(&error))?;
-        // Also forgets the environment, which the client would read itself.
+        // `no_proxy` also stops the client from reading the environment itself.
         let builder = builder.no_proxy().tls_backend_preconfigured(tls);
         let builder = match self.proxy {
             Some(proxy) => builder.proxy(proxy),
@@ -146,11 +142,11 @@ fn of_environment(name: &str, url: &Url, variables: &KeyResolver) -> Result<Opti
     };
     let exceptions = variable_value("NO_PROXY", variables);
     let named = of_text(name, &value, &variable)?;
-    // The matcher takes the star for a name, which an IP address has not.
+    // The matcher treats `*` as a host name pattern, which does not match IP addresses.
     if exceptions.split(',').any(|exception| exception.trim() == "*") {
         return Ok(None);
     }
-    // The matcher is asked about exceptions alone: it passes over a proxy whose scheme it does not know.
+    // Use the matcher only for the exceptions, because it ignores a proxy whose scheme it does not know.
     let matcher = Matcher::builder()
         .all("http://proxy.invalid")
         .no(exceptions)
@@ -162,7 +158,7 @@ fn of_environment(name: &str, url: &Url, variables: &KeyResolver) -> Result<Opti
     Ok(is_asked.then_some(named))
 }
 
-/// The first of both spellings that says something, with the spelling: an empty variable is an unset one.
+/// Returns the name and value of the variable, trying lowercase before uppercase. An empty variable counts as unset.
 fn variable(upper: &str, variables: &KeyResolver) -> Option<(String, String)> {
     [upper.to_lowercase(), upper.to_owned()]
         .into_iter()
@@ -176,7 +172,7 @@ fn variable_value(upper: &str, variables: &KeyResolver) -> String {
     variable(upper, variables).map_or_else(String::new, |(_, value)| value)
 }
 
-/// A proxy from its URL; `HOST:PORT` alone means one that speaks HTTP. The URL may hold a password, so it is not repeated.
+/// Parses a proxy URL. A bare `HOST:PORT` means an HTTP proxy. Errors omit the URL, which may contain a password.
 fn of_text(name: &str, text: &str, named_by: &str) -> Result<Found, ConfigError> {
     let bad = |detail: &str| ConfigError::Proxy {
         provider: name.to_owned(),

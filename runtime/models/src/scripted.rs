@@ -1,8 +1,8 @@
-//! `scripted`: answers, latencies and faults from a file, for tests and simulations.
+//! The `scripted` provider: plays back responses, latencies and faults from a file, for tests and simulations.
 //!
-//! A script is TOML or JSON (told apart by the file's ending). Its rules are tried in order; the first one whose `when`
-//! holds and that is not used up answers. So rules with `times` form a sequence, and a rule without stands for all that
-//! comes after. A request that no rule answers is refused: a script that forgot a case must not look like a success.
+//! A script is TOML or JSON, depending on its file extension. The first rule whose `when` matches and that is not used
+//! up supplies the response. Rules with `times` therefore form a sequence, and a rule without it handles all later
+//! matches. A request that matches no rule is rejected, so that a missing case does not look like a success.
 //!
 //! ```toml
 //! [[rules]]                          # the first two readings fail
@@ -23,7 +23,7 @@
 //! usage = { tokens_in = 12, cached_in = 0, tokens_out = 3 }   # default: by the bytes
 //! ```
 //!
-//! Latency is real time of the runtime's timers, so a paused clock passes it at once.
+//! Latency uses the async runtime's timers, so it elapses at once on a paused clock.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,6 @@ use crate::builtin::Builtin;
 use crate::config::SCRIPTED;
 use crate::estimate;
 
-/// Most bytes of a script.
 const SCRIPT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A script: rules that are tried in order.
@@ -151,34 +150,19 @@ pub struct ScriptedUsage {
     pub tokens_out: u64,
 }
 
-/// Failed to take over a script.
+/// An error loading a script.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ScriptError {
-    /// The file's ending says neither TOML nor JSON.
+    /// The file extension is neither `toml` nor `json`.
     #[error("invalid script path `{}`: expected a file that ends in .toml or .json", path.display())]
-    Ending {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file cannot be read.
+    Ending { path: PathBuf },
     #[error("the script `{}` cannot be read: {detail}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        detail: String,
-    },
-    /// The file is no script.
+    Unreadable { path: PathBuf, detail: String },
     #[error("the script `{}` is not valid: {detail}", path.display())]
-    Invalid {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        detail: String,
-    },
+    Invalid { path: PathBuf, detail: String },
 }
 
-/// A provider that answers by a script.
+/// A provider that responds according to a script.
 pub(crate) struct Scripted {
     script: Script,
     used: Vec<AtomicU64>,
@@ -186,12 +170,12 @@ pub(crate) struct Scripted {
 }
 
 impl Scripted {
-    /// The provider of a script file.
+    /// Loads the script at `path`.
     pub(crate) fn open(path: &Path, builtin: Builtin) -> Result<Self, ScriptError> {
         Ok(Self::new(read(path)?, builtin))
     }
 
-    /// The provider of a script, with the one that answers where a rule says so.
+    /// Creates the provider. `builtin` responds for rules that set `extract`.
     pub(crate) fn new(script: Script, builtin: Builtin) -> Self {
         Self {
             used: script.rules.iter().map(|_| AtomicU64::new(0)).collect(),
@@ -200,7 +184,7 @@ impl Scripted {
         }
     }
 
-    /// The first rule that holds and is not used up; uses it once.
+    /// Returns the first matching rule that is not used up, and counts one use.
     fn next_rule(&self, request: &ModelRequest) -> Option<&Rule> {
         self.script
             .rules
@@ -291,7 +275,7 @@ impl When {
 }
 
 impl Rule {
-    /// The tool calls, with ids that differ from those of earlier turns.
+    /// Returns the tool calls, with IDs that are unique across turns.
     fn calls(&self, request: &ModelRequest) -> Vec<ToolCall> {
         let turn = request.hints.folded_messages + request.messages.len();
         self.tool_calls
@@ -370,8 +354,8 @@ fn usage_by_bytes(request: &ModelRequest, rule: &Rule) -> Usage {
     }
 }
 
-/// Reads a script. What is wrong with it is told without showing its lines: the path may come from a job file, and
-/// must not be a way to look into other files.
+/// Reads a script. Errors do not quote its lines, because the path may come from a job file and must not expose other
+/// files.
 fn read(path: &Path) -> Result<Script, ScriptError> {
     let owned = || path.to_owned();
     let ending = path.extension().and_then(|ending| ending.to_str());
@@ -394,7 +378,7 @@ fn read(path: &Path) -> Result<Script, ScriptError> {
 }
 
 fn read_bounded(path: &Path) -> Result<String, String> {
-    // Asked before opening, because opening a pipe waits for its other end.
+    // Check before opening, because opening a pipe blocks until it has a writer.
     let metadata = std::fs::metadata(path).map_err(|error| error.to_string())?;
     if !metadata.is_file() {
         return Err("expected a regular file".to_owned());

@@ -1,4 +1,4 @@
-//! TLS settings for HTTP clients, without anything installed for the whole process.
+//! TLS settings for HTTP clients. Nothing is installed process-wide.
 
 use std::sync::Arc;
 
@@ -10,13 +10,14 @@ use rustls_platform_verifier::Verifier;
 /// The certificate authorities that a client trusts.
 #[derive(Debug)]
 pub enum Roots {
-    /// Only these. Loading the system's fails on a machine that has none.
+    /// Only the given certificates. This avoids loading the system's, which fails on a machine that has none.
     Only(Vec<CertificateDer<'static>>),
-    /// The system's and these.
+    /// The system's certificates and the given ones.
     SystemAnd(Vec<CertificateDer<'static>>),
 }
 
-/// Returns settings for reqwest's `tls_backend_preconfigured`. They use the cryptography that the application has installed, or else ring.
+/// Returns settings for reqwest's `tls_backend_preconfigured`. They use the crypto provider that the application has
+/// installed, or else `ring`.
 pub fn client_tls(roots: Roots) -> Result<ClientConfig, rustls::Error> {
     let installed = CryptoProvider::get_default().cloned();
     let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));

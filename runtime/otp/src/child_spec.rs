@@ -1,25 +1,24 @@
-//! What a supervisor is told about itself and its children. Data only, so that specs can be shown and compared.
+//! Specifications of supervisors and their children. They are plain data, so they can be displayed and compared.
 //!
-//! The words are OTP's (`restart`, `shutdown`, `significant`, `intensity`), because twenty-five years of practice
-//! hang on them. Two are ours: [`Backoff`] and [`StopOrder`].
+//! The terms are OTP's (`restart`, `shutdown`, `significant`, `intensity`), so its established practice applies.
+//! [`Backoff`] and [`StopOrder`] are additions.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Names a child within its supervisor.
+/// Identifies a child within its supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ChildId(String);
 
 impl ChildId {
-    /// Takes any text; uniqueness within the supervisor is checked when the child is added.
+    /// Accepts any string. Uniqueness is checked when the child is added to a supervisor.
     pub fn new(id: impl Into<String>) -> Self {
         Self(id.into())
     }
 
-    /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -37,7 +36,7 @@ impl From<&str> for ChildId {
     }
 }
 
-/// When a child that ended is started again.
+/// The policy for restarting a child that has exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Restart {
@@ -45,34 +44,34 @@ pub enum Restart {
     Permanent,
     /// After an abnormal exit.
     Transient,
-    /// Never, also not together with its siblings. Its spec is forgotten when it ends.
+    /// Never, not even with its siblings. Its spec is removed when it exits.
     Temporary,
 }
 
-/// How a child is stopped.
+/// The policy for stopping a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shutdown {
-    /// Killed without being asked.
+    /// Kill it immediately.
     Brutal,
-    /// Asked, and killed when it is still there after this time.
+    /// Ask it to stop, and kill it after this timeout.
     Within(Duration),
-    /// Asked, and waited for as long as it takes. For supervisors, whose own children have their times.
+    /// Ask it to stop, and wait indefinitely. Meant for supervisors, whose children have their own timeouts.
     Infinity,
 }
 
-/// Whether a child supervises others: shown in reports, and decides the default [`Shutdown`].
+/// Whether a child supervises others. Appears in reports and determines the default [`Shutdown`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChildKind {
-    /// A leaf.
+    /// A leaf of the supervision tree.
     Worker,
-    /// A node of the tree.
+    /// An inner node of the supervision tree.
     Supervisor,
 }
 
 impl ChildKind {
-    /// The metric label.
+    /// Returns the metric label.
     pub fn label(self) -> &'static str {
         match self {
             Self::Worker => "worker",
@@ -81,25 +80,22 @@ impl ChildKind {
     }
 }
 
-/// One child.
+/// The specification of one child.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildSpec {
     /// Unique within the supervisor.
     pub id: ChildId,
-    /// Leaf or supervisor.
     pub kind: ChildKind,
-    /// When it is started again.
     pub restart: Restart,
-    /// How it is stopped.
     pub shutdown: Shutdown,
-    /// Whether its end can end the supervisor, see [`AutoShutdown`].
+    /// Whether the child's exit can shut down the supervisor; see [`AutoShutdown`].
     pub significant: bool,
-    /// How long its start may take before it counts as failed.
+    /// The timeout after which a start counts as failed.
     pub start_within: Duration,
 }
 
 impl ChildSpec {
-    /// A permanent leaf, stopped within five seconds.
+    /// Creates a permanent worker with a shutdown timeout of five seconds.
     pub fn worker(id: impl Into<ChildId>) -> Self {
         Self {
             id: id.into(),
@@ -111,7 +107,7 @@ impl ChildSpec {
         }
     }
 
-    /// A permanent supervisor, stopped in its own time.
+    /// Creates a permanent supervisor without a shutdown timeout.
     pub fn supervisor(id: impl Into<ChildId>) -> Self {
         Self {
             kind: ChildKind::Supervisor,
@@ -121,19 +117,19 @@ impl ChildSpec {
         }
     }
 
-    /// Sets when it is started again.
+    /// Sets the restart policy.
     #[must_use]
     pub fn restart(self, restart: Restart) -> Self {
         Self { restart, ..self }
     }
 
-    /// Sets how it is stopped.
+    /// Sets the shutdown policy.
     #[must_use]
     pub fn shutdown(self, shutdown: Shutdown) -> Self {
         Self { shutdown, ..self }
     }
 
-    /// Makes its end count for [`AutoShutdown`].
+    /// Makes the child's exit count toward [`AutoShutdown`].
     #[must_use]
     pub fn significant(self) -> Self {
         Self {
@@ -142,7 +138,7 @@ impl ChildSpec {
         }
     }
 
-    /// Sets how long its start may take.
+    /// Sets the start timeout.
     #[must_use]
     pub fn start_within(self, start_within: Duration) -> Self {
         Self { start_within, ..self }
@@ -155,20 +151,20 @@ impl From<String> for ChildId {
     }
 }
 
-/// Who is restarted together.
+/// The restart strategy, which determines the children that restart together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
-    /// The child that ended.
+    /// Only the child that exited.
     OneForOne,
     /// All children.
     OneForAll,
-    /// The child that ended, and those started after it.
+    /// The child that exited, and all children started after it.
     RestForOne,
 }
 
 impl Strategy {
-    /// The metric label.
+    /// Returns the metric label.
     pub fn label(self) -> &'static str {
         match self {
             Self::OneForOne => "one_for_one",
@@ -178,82 +174,75 @@ impl Strategy {
     }
 }
 
-/// Whether the end of significant children ends the supervisor.
+/// Whether a supervisor shuts down when its significant children exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AutoShutdown {
-    /// It does not, and no child may be significant.
+    /// Never shut down automatically. No child may be significant.
     Never,
-    /// The first one does.
+    /// Shut down when any significant child has exited for good.
     AnySignificant,
-    /// The last one does.
+    /// Shut down when all significant children have exited for good.
     AllSignificant,
 }
 
-/// In which order the children are stopped when the supervisor ends.
+/// The order in which a supervisor stops its children when it shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopOrder {
-    /// One after the other, the youngest first.
+    /// One at a time, in reverse start order.
     Reverse,
-    /// All at once. For many independent dynamic children, whose shutdown times would add up.
+    /// All at once. Meant for many independent dynamic children, whose shutdown times would otherwise add up.
     Together,
 }
 
-/// At most `restarts` restarts in any window of `period`; the next failure ends the supervisor.
+/// A limit of `restarts` restarts within any `period`. One more failure shuts down the supervisor.
 ///
-/// Budgets multiply along a branch of the tree: with 3 at each of four levels a broken leaf starts 256 times before
-/// the top gives up.
+/// Limits multiply along a branch of the tree: with 3 at each of four levels, a broken leaf starts 256 times before the
+/// root gives up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intensity {
-    /// The number tolerated.
     pub restarts: u32,
-    /// The window.
     pub period: Duration,
 }
 
-/// How long to wait before the n-th restart in a row: a uniform draw from zero to `first * 2^(n-1)`, capped.
+/// The delay before the n-th consecutive restart: uniformly random between zero and `min(first * 2^(n-1), cap)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Backoff {
-    /// The bound of the first draw.
+    /// The upper limit of the first delay.
     pub first: Duration,
-    /// The bound of every draw.
+    /// The upper limit of any delay.
     pub cap: Duration,
 }
 
 impl Backoff {
-    /// Restarts at once, as OTP does.
+    /// Restarts immediately, as OTP does.
     pub const NONE: Self = Self {
         first: Duration::ZERO,
         cap: Duration::ZERO,
     };
 }
 
-/// A supervisor without its children.
+/// The specification of a supervisor, excluding its children.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupervisorSpec {
-    /// For logs; not registered anywhere.
+    /// The name used in logs. It is not registered anywhere.
     pub name: String,
-    /// Who is restarted together.
     pub strategy: Strategy,
-    /// How many restarts it tolerates.
     pub intensity: Intensity,
-    /// Whether significant children end it.
     pub auto_shutdown: AutoShutdown,
-    /// How long it waits between restarts.
     pub backoff: Backoff,
-    /// In which order it stops its children at its own end.
     pub stop_order: StopOrder,
-    /// How many children it may have, ended ones with a kept spec included.
+    /// Maximum number of children, including stopped ones whose spec is retained.
     pub children_max: usize,
-    /// How many children of a `OneForOne` supervisor may be starting at the same time.
+    /// Maximum number of children that a `OneForOne` supervisor starts concurrently.
     pub starts_max: usize,
-    /// How long a killed child may take to disappear before it is given up as an orphan.
+    /// The time to wait for a killed child to exit before abandoning it as an orphan.
     pub kill_wait: Duration,
 }
 
 impl SupervisorSpec {
-    /// One for one, three restarts in a minute, no backoff, no automatic shutdown.
+    /// Creates a one-for-one spec that allows three restarts per minute, without backoff or automatic shutdown.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -271,13 +260,13 @@ impl SupervisorSpec {
         }
     }
 
-    /// Sets who is restarted together.
+    /// Sets the restart strategy.
     #[must_use]
     pub fn strategy(self, strategy: Strategy) -> Self {
         Self { strategy, ..self }
     }
 
-    /// Sets how many restarts are tolerated in a window.
+    /// Sets the number of restarts allowed within `period`.
     #[must_use]
     pub fn intensity(self, restarts: u32, period: Duration) -> Self {
         Self {
@@ -286,7 +275,7 @@ impl SupervisorSpec {
         }
     }
 
-    /// Sets whether significant children end the supervisor.
+    /// Sets whether the exit of significant children shuts down the supervisor.
     #[must_use]
     pub fn auto_shutdown(self, auto_shutdown: AutoShutdown) -> Self {
         Self {
@@ -295,7 +284,7 @@ impl SupervisorSpec {
         }
     }
 
-    /// Sets the wait between restarts.
+    /// Sets the delay before restarts.
     #[must_use]
     pub fn backoff(self, first: Duration, cap: Duration) -> Self {
         Self {
@@ -304,31 +293,31 @@ impl SupervisorSpec {
         }
     }
 
-    /// Sets the order of stops at the supervisor's own end.
+    /// Sets the order in which children are stopped at shutdown.
     #[must_use]
     pub fn stop_order(self, stop_order: StopOrder) -> Self {
         Self { stop_order, ..self }
     }
 
-    /// Sets how many children it may have.
+    /// Sets the maximum number of children.
     #[must_use]
     pub fn children_max(self, children_max: usize) -> Self {
         Self { children_max, ..self }
     }
 
-    /// Sets how many children may be starting at the same time.
+    /// Sets the maximum number of concurrent starts.
     #[must_use]
     pub fn starts_max(self, starts_max: usize) -> Self {
         Self { starts_max, ..self }
     }
 
-    /// Sets how long a killed child may take to disappear.
+    /// Sets the time to wait for a killed child to exit.
     #[must_use]
     pub fn kill_wait(self, kill_wait: Duration) -> Self {
         Self { kill_wait, ..self }
     }
 
-    /// Whether a child fits this supervisor; OTP's `check_childspecs`.
+    /// Validates a child's spec against this supervisor, like OTP's `check_childspecs`.
     pub fn check(&self, child: &ChildSpec) -> Result<(), SpecError> {
         if child.significant && child.restart == Restart::Permanent {
             return Err(SpecError::PermanentSignificant { id: child.id.clone() });
@@ -343,28 +332,16 @@ impl SupervisorSpec {
 /// A spec that contradicts itself or its supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
-    /// A permanent child never ends for good, so its end cannot be significant.
+    /// A permanent child is always restarted, so it cannot be significant.
     #[error("child {id} is permanent and significant")]
-    PermanentSignificant {
-        /// The child.
-        id: ChildId,
-    },
-    /// Significance without automatic shutdown would be ignored in silence.
+    PermanentSignificant { id: ChildId },
+    /// A child is significant, which would be silently ignored without automatic shutdown.
     #[error("child {id} is significant, but its supervisor has no automatic shutdown")]
-    SignificantWithoutAutoShutdown {
-        /// The child.
-        id: ChildId,
-    },
+    SignificantWithoutAutoShutdown { id: ChildId },
     /// Two children of one supervisor have the same id.
     #[error("child id {id} is used twice")]
-    Duplicate {
-        /// The id.
-        id: ChildId,
-    },
+    Duplicate { id: ChildId },
     /// More static children than `children_max`.
     #[error("more than {max} children")]
-    TooMany {
-        /// The bound.
-        max: usize,
-    },
+    TooMany { max: usize },
 }

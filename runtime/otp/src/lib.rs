@@ -1,6 +1,7 @@
-//! OTP-style supervision on ractor: restart strategies as a state machine, the actor that runs them, bounded mailboxes and names.
+//! OTP-style supervision on ractor: restart strategies as a state machine, the actor that runs them, bounded mailboxes
+//! and a name registry.
 //!
-//! It may depend on `contracts`, and knows nothing of jobs or agents.
+//! This crate may depend on `contracts`, and is independent of jobs and agents.
 
 pub mod child_spec;
 pub mod mailbox;

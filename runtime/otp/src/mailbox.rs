@@ -1,13 +1,13 @@
-//! Bounded mailboxes: the only way to talk to one of our actors.
+//! Bounded mailboxes, through which all messages to anthill's actors are sent.
 //!
-//! ractor's own queue has no bound, no priority and no length. So no `ActorRef` leaves the file of its actor: a
-//! handle holds a [`Mailbox`], which takes a permit per message. The permit travels inside the [`Mail`] and is
-//! given back when the message has been handled or dropped, also when the actor crashes with a full queue. A full
-//! lane answers [`MailError::Busy`] at once; only who asks by [`Mailbox::call_in_turn`] waits for room.
+//! ractor's queue has no limit, priorities or length. An `ActorRef` therefore never leaves its actor's file: handles
+//! hold a [`Mailbox`], which acquires a permit for each message. The permit travels inside the [`Mail`] and is released
+//! when the message is handled or dropped, even if the actor crashes with a full queue. Sending to a full lane fails
+//! immediately with [`MailError::Busy`]; only [`Mailbox::call_in_turn`] waits for capacity.
 //!
-//! Control messages (cancel, pause, kill) have a small lane of their own, which the receiver empties before its
-//! next data message, so they never wait behind a backlog. The way rejected was a bounded channel next to ractor's:
-//! it needs a pump task per actor, and the pump is where messages get lost when an actor dies.
+//! Control messages (cancel, pause, kill) have their own small lane, which the receiver drains before each data
+//! message, so they never wait behind a backlog. A separate bounded channel is not used, because it needs a forwarding
+//! task per actor, which loses messages when the actor dies.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,26 +21,24 @@ mod restartable;
 
 pub use restartable::RestartableMailbox;
 
-/// Why a message was not delivered, or its answer did not come.
+/// An error from sending a message or waiting for its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum MailError {
-    /// The lane is full: the caller sheds load or tries later.
+    /// The lane is full. The caller should shed load or retry later.
     #[error("the mailbox is full")]
     Busy,
-    /// The actor is gone, or dropped the question without an answer.
+    /// The actor has stopped, or dropped the request without replying.
     #[error("the actor has stopped")]
     Closed,
-    /// The answer did not come within the deadline; whether the message was handled is unknown.
+    /// No reply arrived before the deadline. The message may or may not have been handled.
     #[error("timed out waiting for a response")]
     TimedOut,
 }
 
-/// How many messages may wait in each lane, the one being handled included.
+/// The capacity of each lane in messages, including the one being handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MailboxBounds {
-    /// Messages of the data lane.
     pub data: usize,
-    /// Messages of the control lane.
     pub control: usize,
 }
 
@@ -53,7 +51,7 @@ impl Default for MailboxBounds {
     }
 }
 
-/// The sending side of an actor. Make one per actor and clone it: the bounds belong to the clones together.
+/// The sending side of an actor. Create one per actor and clone it; clones share the capacity.
 #[derive(Debug)]
 pub struct Mailbox<M> {
     actor: ActorRef<Mail<M>>,
@@ -70,7 +68,7 @@ impl<M> Clone for Mailbox<M> {
 }
 
 impl<M: Send + 'static> Mailbox<M> {
-    /// Puts bounds in front of an actor.
+    /// Wraps an actor in a bounded mailbox.
     pub fn new(actor: ActorRef<Mail<M>>, bounds: MailboxBounds) -> Self {
         let lanes = Lanes {
             bounds,
@@ -84,13 +82,13 @@ impl<M: Send + 'static> Mailbox<M> {
         }
     }
 
-    /// Sends into the data lane.
+    /// Sends a message on the data lane without waiting.
     pub fn try_send(&self, message: M) -> Result<(), MailError> {
         let permit = take_permit(&self.lanes.data)?;
         self.post_data(message, permit)
     }
 
-    /// Sends into the control lane, past all data that is still waiting.
+    /// Sends a message on the control lane, ahead of all queued data messages.
     pub fn send_control(&self, message: M) -> Result<(), MailError> {
         let permit = take_permit(&self.lanes.control)?;
         self.lanes.push((message, MailPermit(Some(permit))));
@@ -100,7 +98,7 @@ impl<M: Send + 'static> Mailbox<M> {
         })
     }
 
-    /// Asks through the data lane, and waits for the answer until the deadline.
+    /// Sends a request on the data lane, and waits up to `deadline` for the reply.
     pub async fn call<R: Send + 'static>(
         &self,
         build: impl FnOnce(RpcReplyPort<R>) -> M,
@@ -111,8 +109,9 @@ impl<M: Send + 'static> Mailbox<M> {
         answer(rx, deadline).await
     }
 
-    /// Asks through the data lane once there is room, first come first served, and waits for the answer. There is no
-    /// deadline: it is for work that its actor bounds, and an actor that goes away ends the wait.
+    /// Waits in FIFO order for capacity on the data lane, sends a request, and waits for the reply.
+    ///
+    /// There is no timeout, so use this only for work whose duration the actor limits. Fails if the actor stops.
     pub async fn call_in_turn<R: Send + 'static>(
         &self,
         build: impl FnOnce(RpcReplyPort<R>) -> M,
@@ -123,7 +122,7 @@ impl<M: Send + 'static> Mailbox<M> {
         rx.await.map_err(|_| MailError::Closed)
     }
 
-    /// Asks through the control lane, and waits for the answer until the deadline.
+    /// Sends a request on the control lane, and waits up to `deadline` for the reply.
     pub async fn call_control<R: Send + 'static>(
         &self,
         build: impl FnOnce(RpcReplyPort<R>) -> M,
@@ -134,7 +133,7 @@ impl<M: Send + 'static> Mailbox<M> {
         answer(rx, deadline).await
     }
 
-    /// How many messages wait in the data lane or are being handled: for metrics and for load reports.
+    /// Returns the number of data messages that are queued or being handled, for metrics and load reports.
     pub fn backlog(&self) -> usize {
         self.lanes
             .bounds
@@ -153,12 +152,12 @@ impl<M: Send + 'static> Mailbox<M> {
     }
 
     fn post(&self, mail: Mail<M>) -> Result<(), MailError> {
-        // A refused mail is dropped here, and its permit with it.
+        // On failure the envelope is dropped here, which releases its permit.
         self.actor.send_message(mail).map_err(|_| MailError::Closed)
     }
 }
 
-/// What travels through ractor's queue: a message with its permit. It is the `Msg` type of the actor.
+/// A message and its permit, as they travel through ractor's queue. This is the actor's `Msg` type.
 #[derive(Debug)]
 pub struct Mail<M> {
     lanes: Option<Arc<Lanes<M>>>,
@@ -166,7 +165,8 @@ pub struct Mail<M> {
 }
 
 impl<M> Mail<M> {
-    /// The actor's own mail: the results of its tasks and timers, which are bounded by the tasks themselves.
+    /// Wraps an internal message, such as the result of one of the actor's tasks or timers. It needs no permit, because
+    /// the number of tasks already limits these messages.
     pub fn own(message: M) -> Self {
         Self {
             lanes: None,
@@ -177,7 +177,7 @@ impl<M> Mail<M> {
         }
     }
 
-    /// Takes the messages out, control before data. Hold each permit until its message has been handled.
+    /// Returns an iterator over the messages, control before data. Hold each permit until its message has been handled.
     pub fn open(mut self) -> OpenMail<M> {
         let load = std::mem::replace(&mut self.load, Load::Taken);
         OpenMail {
@@ -190,15 +190,15 @@ impl<M> Mail<M> {
 
 impl<M> Drop for Mail<M> {
     fn drop(&mut self) {
-        // A knock that is not answered takes its message with it, so that the asker hears of it and the permit is
-        // free again. Which message goes is of no matter: mail is only dropped unopened when the actor is gone.
+        // An unhandled wake-up drops one control message, so that its caller gets an error and its permit is released.
+        // Any message will do, because an envelope is only dropped unopened once the actor has stopped.
         if let (Load::Knock, Some(lanes)) = (&self.load, &self.lanes) {
             drop(lanes.pop());
         }
     }
 }
 
-/// An opened [`Mail`]: yields the waiting control messages, then its own message.
+/// An opened [`Mail`]. Yields the queued control messages, then the envelope's own message.
 #[derive(Debug)]
 pub struct OpenMail<M> {
     lanes: Option<Arc<Lanes<M>>>,
@@ -226,14 +226,14 @@ impl<M> Iterator for OpenMail<M> {
 
 impl<M> Drop for OpenMail<M> {
     fn drop(&mut self) {
-        // Opened and then abandoned by a crash before the first message: see `Mail::drop`.
+        // Opened, but abandoned by a crash before the first message. See `Mail::drop`.
         if let (Load::Knock, 0, Some(lanes)) = (&self.load, self.popped, &self.lanes) {
             drop(lanes.pop());
         }
     }
 }
 
-/// Room in a lane. Dropping it gives the room back.
+/// A unit of capacity in a lane, released on drop.
 #[derive(Debug)]
 pub struct MailPermit(#[expect(dead_code, reason = "held for its drop")] Option<OwnedSemaphorePermit>);
 
@@ -243,18 +243,18 @@ enum Load<M> {
         message: M,
         permit: Option<OwnedSemaphorePermit>,
     },
-    /// "Look into the control lane": one per control message that was ever put there.
+    /// Prompts the actor to check the control lane. One is sent for each control message.
     Knock,
     Taken,
 }
 
-/// Shared by all handles and all mail of one actor.
+/// The state shared by all mailboxes and envelopes of one actor.
 #[derive(Debug)]
 struct Lanes<M> {
     bounds: MailboxBounds,
     data: Arc<Semaphore>,
     control: Arc<Semaphore>,
-    /// Bounded by the permits of `control`, which the messages hold.
+    /// The queued control messages. Each holds a `control` permit, which limits their number.
     waiting: Mutex<VecDeque<(M, MailPermit)>>,
 }
 

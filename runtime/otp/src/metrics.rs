@@ -1,4 +1,5 @@
-//! The metrics of supervision. Labels are bounded: strategy, kind of slot, kind of crash; never a name or an id.
+//! Supervision metrics. Labels have bounded cardinality: the strategy, the kind of child and the kind of crash, but
+//! never a name or id.
 
 use metrics::{counter, describe_counter};
 
@@ -7,17 +8,17 @@ use crate::strategy::{Cause, CrashKind, Exit, Outcome, SupervisorEvent};
 
 /// Restarts of children, by `strategy` and `kind`.
 pub const RESTARTS: &str = "anthill_supervisors_restarts_total";
-/// Supervisors that restarted too often and failed upward, by `strategy`.
+/// Supervisors that exceeded their restart limit and escalated, by `strategy`.
 pub const ESCALATIONS: &str = "anthill_supervisors_escalations_total";
 /// Children that could not be killed, by `strategy` and `kind`.
 pub const ORPHANS: &str = "anthill_supervisors_orphans_total";
 /// Abnormal exits, by `crash` (`transient`, `logic`, `escalated`, `killed`, `start`) and `kind`.
 pub const CRASHES: &str = "anthill_supervisors_crashes_total";
 
-/// The `kind` of an agent, which its lead supervises.
+/// The `kind` label of an agent, which is supervised by its lead.
 pub const AGENT: &str = "agent";
 
-/// Counts a restart that a lead has made.
+/// Counts a restart performed by a lead.
 pub fn restarted(strategy: &'static str, kind: &'static str) {
     counter!(RESTARTS, "strategy" => strategy, "kind" => kind).increment(1);
 }
@@ -27,7 +28,7 @@ pub fn crashed(kind: &'static str) {
     counter!(CRASHES, "crash" => "transient", "kind" => kind).increment(1);
 }
 
-/// Tells the recorder what each metric means.
+/// Registers the description of each metric.
 pub fn describe() {
     describe_counter!(
         RESTARTS,
@@ -51,7 +52,8 @@ pub fn describe() {
     begin_at_zero();
 }
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Initializes counters to zero. A counter that first appears with an event shows no increase, so its alert would not
+/// fire.
 fn begin_at_zero() {
     let kinds = [ChildKind::Worker, ChildKind::Supervisor].map(ChildKind::label);
     for strategy in [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne].map(Strategy::label) {
@@ -70,7 +72,7 @@ fn begin_at_zero() {
     }
 }
 
-/// Counts what an event tells.
+/// Updates the counters for a supervisor event.
 pub(crate) fn record(strategy: Strategy, event: &SupervisorEvent) {
     let strategy = strategy.label();
     match event {

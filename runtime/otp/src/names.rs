@@ -1,8 +1,8 @@
-//! Names of actors, per node.
+//! A per-node registry of actor names.
 //!
-//! ractor's registry and groups are statics of the process, so two nodes in one process (every simulation) would
-//! meet in them, and a name there is freed before its actor is gone. Here a name belongs to a [`NameLease`]. Keep the
-//! lease in the state of the actor: the state is dropped when the actor is really gone, whatever ended it.
+//! ractor's registry and groups are process-wide statics, so two nodes in one process, as in every simulation, would
+//! collide. ractor also frees a name before its actor is gone. Here a name is owned by a [`NameLease`]. Store the lease
+//! in the actor's state, which is dropped only once the actor is really gone, however it stopped.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-/// The names of one node. Clones share them.
+/// The actor names of one node. Clones share the registry.
 #[derive(Clone, Default)]
 pub struct Names {
     shared: Arc<Shared>,
@@ -20,12 +20,11 @@ pub struct Names {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the name {name} is taken")]
 pub struct NameTaken {
-    /// The name.
     pub name: String,
 }
 
 impl Names {
-    /// Takes a name for a handle, or says that it is taken.
+    /// Registers `handle` under `name`. Fails if the name is taken.
     pub fn register<H>(&self, name: impl Into<String>, handle: H) -> Result<NameLease, NameTaken>
     where
         H: Clone + Send + Sync + 'static,
@@ -43,7 +42,8 @@ impl Names {
         })
     }
 
-    /// Takes a name as soon as it is free. A start function bounds the wait by `start_within` of its child.
+    /// Registers `handle` under `name` as soon as the name is free. In a start function, the child's `start_within`
+    /// limits the wait.
     pub async fn claim<H>(&self, name: &str, handle: H) -> NameLease
     where
         H: Clone + Send + Sync + 'static,
@@ -61,7 +61,7 @@ impl Names {
         loop {
             let freed = self.shared.freed.notified();
             tokio::pin!(freed);
-            // Listening begins before the look, so that a release in between is not missed.
+            // Subscribe before checking, so that a release in between is not missed.
             freed.as_mut().enable();
             if !self.shared.entries().contains_key(name) {
                 return;
@@ -70,12 +70,12 @@ impl Names {
         }
     }
 
-    /// The handle behind a name, when it is one of this type.
+    /// Returns the handle registered under `name`, if it has type `H`.
     pub fn find<H: Clone + 'static>(&self, name: &str) -> Option<H> {
         self.shared.entries().get(name)?.downcast_ref::<H>().cloned()
     }
 
-    /// All names, in order.
+    /// Returns all names, sorted.
     pub fn list(&self) -> Vec<String> {
         self.shared.entries().keys().cloned().collect()
     }
@@ -94,19 +94,18 @@ pub struct NameLease {
 }
 
 impl NameLease {
-    /// The name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Gives the name back; the same as dropping the lease.
+    /// Releases the name. Equivalent to dropping the lease.
     pub fn release(self) {}
 }
 
 impl Drop for NameLease {
     fn drop(&mut self) {
         let handle = self.shared.entries().remove(&self.name);
-        // Outside the lock: dropping a handle may run code of others.
+        // Drop the handle outside the lock, because that may run arbitrary code.
         drop(handle);
         self.shared.freed.notify_waiters();
     }

@@ -1,17 +1,17 @@
-//! The decisions of a supervisor, as a pure machine: no I/O, no clock, no randomness of its own.
+//! A supervisor's logic as a pure state machine, without I/O, a clock or its own source of randomness.
 //!
-//! A [`Machine`] takes an [`Input`] with the time and a random number in a [`Cx`], and appends [`Output`]s for the
-//! shell in `tree` to perform. So the same code runs under a real runtime, in a simulation and against the
-//! reference model in the tests. The semantics are those of OTP's `supervisor`, with three deviations, chosen:
+//! A [`Machine`] receives an [`Input`], with the time and a random number in a [`Cx`], and appends [`Output`]s for the
+//! shell in `tree` to perform. The same code thus runs in production, in simulations and against the reference model in
+//! the tests. It follows OTP's `supervisor`, with three deliberate deviations:
 //!
-//! 1. Reaching the restart intensity is an *abnormal* exit with a structured reason. OTP exits with `shutdown`,
-//!    which a transient parent slot takes for success.
-//! 2. A child that was terminated by command stays down until it is restarted by command, also when its group
-//!    restarts, and also while its group waits to restart. OTP would revive it with the group.
-//! 3. A child that cannot be killed is given up after `kill_wait` as an orphan. OTP has no such child.
+//! 1. Exceeding the restart intensity is an *abnormal* exit with a structured reason. OTP exits with `shutdown`, which
+//!    a parent treats as success for a transient child.
+//! 2. A child that was terminated by command stays down until it is restarted by command, even if its group restarts or
+//!    is waiting to restart. OTP would restart it with the group.
+//! 3. A child that cannot be killed is abandoned as an orphan after `kill_wait`. This cannot happen in OTP.
 //!
-//! Backoff is an addition; with [`Backoff::NONE`](crate::child_spec::Backoff::NONE) it does nothing. Starts are
-//! concurrent in a `OneForOne` supervisor after its init, and in order everywhere else.
+//! Backoff is an addition, which [`Backoff::NONE`](crate::child_spec::Backoff::NONE) disables. A `OneForOne` supervisor
+//! starts children concurrently after its init; all other starts are sequential.
 
 mod machine;
 mod restart;
@@ -27,108 +27,79 @@ use crate::child_spec::{ChildId, ChildKind, ChildSpec, Intensity, SpecError};
 
 pub use machine::Machine;
 
-/// The place of a child in its supervisor. Never used again for another child; places grow in start order.
+/// A child's position in its supervisor. Slots increase in start order and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slot(pub u64);
 
-/// One life of a child. Never used again within the supervisor.
+/// Identifies one run of a child. Never reused within a supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
-/// One timer. Never used again, so a timer that fires after its cancellation is recognised as stale.
+/// Identifies a timer. Never reused, so a timer that fires after being cancelled is recognized as stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TimerId(pub u64);
 
-/// Who waits for the answer to a command; chosen by the shell.
+/// Identifies the caller that awaits a command's reply. Assigned by the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CallerId(pub u64);
 
-/// What a step may know of the world.
+/// The time and randomness available to one step of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cx {
     /// Monotonic time.
     pub now: Duration,
-    /// Fresh random bits; all draws of the step come from them.
+    /// Fresh random bits, from which all of the step's random numbers are derived.
     pub random: u64,
 }
 
-/// What happened. `P` is what the shell needs to start a child.
+/// An input to the supervisor's state machine. `P` is the data that the shell needs to start a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input<P> {
     /// Start the static children, in order.
     Begin,
-    /// A start has completed.
-    ChildStarted {
-        /// Where.
-        slot: Slot,
-        /// Which life.
-        incarnation: Incarnation,
-    },
-    /// A start has failed; nothing is left of it.
+    /// A child has started.
+    ChildStarted { slot: Slot, incarnation: Incarnation },
+    /// A child failed to start, and left nothing running.
     ChildStartFailed {
-        /// Where.
         slot: Slot,
-        /// Which life.
         incarnation: Incarnation,
-        /// Why.
         error: String,
     },
-    /// A child has ended, and its task is gone.
+    /// A child has exited, and its task has finished.
     ChildExited {
-        /// Where.
         slot: Slot,
-        /// Which life.
         incarnation: Incarnation,
-        /// How.
         exit: Exit,
     },
     /// An armed timer has fired.
-    TimerFired {
-        /// Which.
-        timer: TimerId,
-    },
-    /// A command of a caller.
-    Command {
-        /// Who.
-        caller: CallerId,
-        /// What.
-        command: Command<P>,
-    },
-    /// Stop all children and end.
+    TimerFired { timer: TimerId },
+    /// A command from a caller.
+    Command { caller: CallerId, command: Command<P> },
+    /// Stop all children and shut down.
     Stop {
-        /// Why; becomes the reason of the supervisor's own exit.
+        /// Becomes the supervisor's exit reason.
         reason: String,
     },
 }
 
-/// What the public interface of a supervisor asks for. Answered exactly once with `Result<(), CommandError>`.
+/// A request from a supervisor's public interface. Each gets exactly one `Result<(), CommandError>` as its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command<P> {
-    /// Adds a child behind the others and starts it. When the start fails, the child is forgotten.
+    /// Appends a child and starts it. If the start fails, the child is removed.
     Add {
-        /// The child.
         spec: ChildSpec,
-        /// How to start it.
+        /// The data that the shell needs to start the child.
         payload: P,
     },
     /// Stops a child and keeps its spec, unless it is temporary.
-    Terminate {
-        /// The child.
-        id: ChildId,
-    },
+    Terminate { id: ChildId },
     /// Starts a child that is down.
-    Restart {
-        /// The child.
-        id: ChildId,
-    },
-    /// Forgets a child that is down.
-    Delete {
-        /// The child.
-        id: ChildId,
-    },
+    Restart { id: ChildId },
+    /// Removes a child that is down.
+    Delete { id: ChildId },
 }
 
-/// Why a command was refused or failed.
+/// The reason why a command was rejected or failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// The id belongs to a child that is alive or about to be.
@@ -140,16 +111,16 @@ pub enum CommandError {
     /// No such child.
     #[error("no such child")]
     NotFound,
-    /// The child must be down for this.
+    /// The command requires the child to be down.
     #[error("the child is running")]
     Running,
-    /// The child waits for its restart.
+    /// The child is waiting to be restarted.
     #[error("the child is restarting")]
     Restarting,
     /// `children_max` is reached.
     #[error("the supervisor has reached its limit of children")]
     Full,
-    /// Too many commands wait for a group restart to finish.
+    /// Too many commands are waiting for a group restart to finish.
     #[error("the supervisor is busy with a restart")]
     Busy,
     /// The spec contradicts itself or the supervisor.
@@ -166,84 +137,69 @@ pub enum CommandError {
     Stopping,
 }
 
-/// What the shell must do.
+/// An action for the shell to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output<P> {
-    /// Start a child, within its `start_within`, without waiting for it; then say `ChildStarted` or
+    /// Start a child in the background, with its `start_within` as the timeout. Report the result as `ChildStarted` or
     /// `ChildStartFailed`.
     Start {
-        /// Where.
         slot: Slot,
-        /// Which life.
         incarnation: Incarnation,
-        /// How.
         payload: P,
     },
-    /// Ask a child to stop. A start that is still under way is cancelled instead.
+    /// Ask a child to stop, or cancel its start if that is still in progress.
     Stop {
-        /// Where.
         slot: Slot,
-        /// Which life.
         incarnation: Incarnation,
     },
     /// Kill a child, or cancel its start.
     Kill {
-        /// Where.
         slot: Slot,
-        /// Which life.
         incarnation: Incarnation,
     },
-    /// Say `TimerFired` after a time.
+    /// Send `TimerFired` after a delay.
     ArmTimer {
-        /// Which.
         timer: TimerId,
-        /// How long.
         after: Duration,
     },
-    /// Forget a timer.
     CancelTimer {
-        /// Which.
         timer: TimerId,
     },
-    /// Answer a command.
+    /// Reply to a command.
     Reply {
-        /// Whom.
         caller: CallerId,
-        /// What.
         answer: Result<(), CommandError>,
     },
     /// All static children have started.
     Ready,
-    /// Tell the listeners.
+    /// Notify the listeners.
     Event(SupervisorEvent),
-    /// No child is left; the supervisor ends.
+    /// All children are gone, and the supervisor exits.
     Stopped {
-        /// Why.
         outcome: Outcome,
     },
 }
 
-/// How a child ended.
+/// The reason why a child exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "class")]
 pub enum Exit {
-    /// By itself, its work done.
+    /// It finished its work.
     Normal,
-    /// Because it was asked to.
+    /// It was asked to stop.
     Shutdown,
-    /// By a kill or by the runtime; abnormal.
+    /// It was killed, explicitly or by the runtime. Abnormal.
     Killed,
-    /// By an error or a panic; abnormal.
+    /// It returned an error or panicked. Abnormal.
     Failed {
-        /// What kind of crash.
         kind: CrashKind,
-        /// For people.
+        /// A human-readable description.
         message: String,
     },
 }
 
 impl Exit {
-    /// Whether a transient child is restarted after it.
+    /// Whether this exit restarts a transient child.
     pub fn is_abnormal(&self) -> bool {
         matches!(self, Self::Killed | Self::Failed { .. })
     }
@@ -260,25 +216,25 @@ impl fmt::Display for Exit {
     }
 }
 
-/// What a crash says about its cause; the remedies differ.
+/// The likely cause of a crash. Each has a different remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CrashKind {
-    /// A panic or a kill that may well not repeat: try again.
+    /// A panic or kill that may not recur, so a retry can help.
     Transient,
-    /// The actor itself said `Err`, or its start failed: the program or its configuration is wrong.
+    /// The actor returned `Err` or failed to start, which indicates a bug or a configuration error.
     Logic,
-    /// A child supervisor gave up.
+    /// A child supervisor exceeded its restart limit.
     Escalated,
 }
 
-/// What made a restart necessary.
+/// The reason for a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// The child ended.
+    /// The child exited.
     Exited(Exit),
-    /// The attempt to restart it failed.
+    /// The previous attempt to restart the child failed.
     StartFailed(String),
 }
 
@@ -291,122 +247,94 @@ impl fmt::Display for Cause {
     }
 }
 
-/// A supervisor has restarted too often, and fails upward.
+/// The error with which a supervisor exits when it exceeds its restart limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("supervisor {supervisor} stopped restarting {child}: {cause}, with more than {} restarts in {:?}",
     intensity.restarts, intensity.period)]
 pub struct Escalation {
-    /// The supervisor.
+    /// The supervisor's name.
     pub supervisor: String,
-    /// The child whose restart was one too many.
+    /// The child whose restart exceeded the limit.
     pub child: ChildId,
-    /// What happened to it.
     pub cause: Cause,
-    /// The bound.
+    /// The limit that was exceeded.
     pub intensity: Intensity,
 }
 
-/// How a supervisor ended.
+/// The reason why a supervisor exited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was told to.
-    Stopped {
-        /// By these words.
-        reason: String,
-    },
-    /// Its significant children have ended.
+    /// It was asked to stop.
+    Stopped { reason: String },
+    /// Its significant children have exited.
     AutoShutdown {
-        /// The last of them.
+        /// The child whose exit triggered the shutdown.
         child: ChildId,
     },
-    /// It restarted too often.
+    /// It exceeded its restart limit.
     Escalated(Escalation),
-    /// A static child did not start.
-    InitFailed {
-        /// Which.
-        child: ChildId,
-        /// Why.
-        error: String,
-    },
+    /// A static child failed to start.
+    InitFailed { child: ChildId, error: String },
 }
 
-/// What a supervisor tells its owner.
+/// An event that a supervisor reports to its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SupervisorEvent {
-    /// A child is about to be restarted, and its group with it.
+    /// A child is about to be restarted, along with its group.
     ChildRestarting {
-        /// Which.
         id: ChildId,
-        /// Leaf or supervisor.
         kind: ChildKind,
-        /// Why.
         cause: Cause,
-        /// After this wait.
+        /// The backoff before the restart.
         delay: Duration,
     },
-    /// A child ended for good.
+    /// A child has exited and will not be restarted.
     ChildEnded {
-        /// Which.
         id: ChildId,
-        /// Leaf or supervisor.
         kind: ChildKind,
-        /// How.
         exit: Exit,
     },
-    /// A child could not be killed. It may still run.
-    ChildOrphaned {
-        /// Which.
-        id: ChildId,
-        /// Leaf or supervisor.
-        kind: ChildKind,
-    },
-    /// The supervisor itself has ended.
-    Ended {
-        /// How.
-        outcome: Outcome,
-    },
+    /// A child could not be killed, and may still be running.
+    ChildOrphaned { id: ChildId, kind: ChildKind },
+    /// The supervisor itself has exited.
+    Ended { outcome: Outcome },
 }
 
-/// A line of `which_children`.
+/// One entry in the result of `which_children`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildReport {
-    /// The child.
     pub id: ChildId,
-    /// Its place.
     pub slot: Slot,
-    /// Leaf or supervisor.
     pub kind: ChildKind,
-    /// What it does.
     pub status: ChildStatus,
 }
 
-/// What a child does.
+/// The status of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChildStatus {
-    /// Its start is under way or queued.
+    /// Its start is in progress or queued.
     Starting,
-    /// It is up.
     Running,
-    /// It waits for its restart.
+    /// It is waiting to be restarted.
     Restarting,
     /// It has been asked to stop.
     Stopping,
-    /// It is down, and its spec is kept.
+    /// It is stopped, but its spec is retained.
     Down,
 }
 
-/// The sums of `count_children`.
+/// The result of `count_children`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChildCounts {
-    /// Known children.
+    /// All children, whether running or not.
     pub specs: usize,
     /// Running children.
     pub active: usize,
-    /// Known supervisors.
+    /// Supervisor children, whether running or not.
     pub supervisors: usize,
-    /// Known leaves.
+    /// Worker children, whether running or not.
     pub workers: usize,
 }
 

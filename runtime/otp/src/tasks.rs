@@ -1,7 +1,8 @@
-//! Supervised tasks: loops that take no messages, such as that of a listener, as children of a `one_for_one` supervisor.
+//! Supervised tasks: loops that receive no messages, such as a listener's, run as children of a `one_for_one`
+//! supervisor.
 //!
-//! A task that panics is begun anew, and its siblings go on; one that returns has done its work. The way rejected was a plain
-//! `JoinSet`: there a loop that has panicked is gone without a trace, in a process that goes on for months.
+//! A task that panics is restarted without affecting its siblings. A task that returns is finished. A plain `JoinSet`
+//! is not used, because a loop that panicked would silently vanish from a process that runs for months.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -17,18 +18,19 @@ use tokio::task::JoinSet;
 use crate::child_spec::{AutoShutdown, ChildSpec, Restart, SupervisorSpec};
 use crate::tree::{ChildStart, StartError, SupervisorArguments, SupervisorHandle};
 
-/// Tasks that are about to be supervised.
+/// A builder for a set of supervised tasks.
 #[derive(Debug)]
 pub struct Tasks(SupervisorArguments);
 
 impl Tasks {
-    /// None yet, for a supervisor of this name. It gives up at the fourth panic within a minute.
+    /// Creates an empty set for a supervisor called `name`. The supervisor gives up at the fourth panic within a
+    /// minute.
     pub fn new(name: &str, clock: Arc<dyn Clock>) -> Self {
         let spec = SupervisorSpec::new(name).auto_shutdown(AutoShutdown::AllSignificant);
         Self(SupervisorArguments::new(spec, clock))
     }
 
-    /// Adds a task. For each of its lives `work` is given a clone of what it works with.
+    /// Adds a task. On each start, `work` is called with a clone of `with`.
     #[must_use]
     pub fn with<T, F>(self, name: &str, with: T, work: impl Fn(T) -> F + Send + Sync + 'static) -> Self
     where
@@ -40,13 +42,13 @@ impl Tasks {
         Self(self.0.child(spec, start))
     }
 
-    /// Begins all of them, in order. Fails where two have one name.
+    /// Starts all tasks in order. Fails if two have the same name.
     pub async fn start(self) -> Result<TaskSupervisor, StartError> {
         let (handle, running) = SupervisorHandle::start(self.0).await?;
         let (alive, ended) = watch::channel(());
         let mut watching = JoinSet::new();
         watching.spawn(async move {
-            // However it has ended, the tasks are gone.
+            // However the supervisor exited, its tasks are gone.
             let _ = running.await;
             drop(alive);
         });
@@ -58,7 +60,7 @@ impl Tasks {
     }
 }
 
-/// The supervisor of some tasks. They end when it is dropped.
+/// The supervisor of a set of tasks. Dropping it stops them.
 #[derive(Debug)]
 pub struct TaskSupervisor {
     handle: SupervisorHandle,
@@ -67,18 +69,18 @@ pub struct TaskSupervisor {
 }
 
 impl TaskSupervisor {
-    /// Whether it is gone: all tasks have returned, or it has given up.
+    /// Whether the supervisor has exited, because all tasks returned or it gave up.
     pub fn has_ended(&self) -> bool {
         self.handle.has_ended()
     }
 
-    /// Waits for that.
+    /// Waits until the supervisor has exited.
     pub async fn ended(&self) {
-        // Nothing is ever sent: it fails when the sender is gone.
+        // Nothing is ever sent, so this returns when the sender is dropped.
         let _ = self.ended.clone().changed().await;
     }
 
-    /// Cuts off the tasks, and returns when all that they hold is dropped.
+    /// Aborts the tasks, and returns once everything that they own has been dropped.
     pub async fn stop(&self) {
         self.handle.stop("its owner is stopping");
         self.ended().await;
@@ -91,10 +93,10 @@ impl Drop for TaskSupervisor {
     }
 }
 
-/// Stands for one life of a task, and ends as that does.
+/// An actor that wraps one run of a task, and exits in the same way as the task.
 struct Task;
 
-/// How a task has ended: with what it has panicked, if it has.
+/// The result of a task. The error is the panic payload.
 type TaskEnd = Result<(), Box<dyn Any + Send>>;
 
 impl Actor for Task {
@@ -110,7 +112,7 @@ impl Actor for Task {
         let mut running = JoinSet::new();
         running.spawn(async move {
             let end = AssertUnwindSafe(work).catch_unwind().await;
-            // An actor that is being stopped need not hear of it.
+            // If the actor is already stopping, the result is not needed.
             let _ = myself.send_message(end);
         });
         Ok(running)
@@ -124,7 +126,7 @@ impl Actor for Task {
     ) -> Result<(), ActorProcessingErr> {
         match end {
             Ok(()) => myself.stop(None),
-            // So the supervisor hears of it as of the panic of any other child.
+            // Rethrow, so that the supervisor sees this like any other child's panic.
             Err(panic) => resume_unwind(panic),
         }
         Ok(())

@@ -1,12 +1,14 @@
-//! Supervisor: keeps its children alive by the rules of its spec.
-//! Parent: another supervisor, or none. Talks to: its children, by ractor's stop, kill and links; its owner, by
-//! [`SupervisorEvent`]s. Survives a restart: nothing; a restarted supervisor starts its static children anew.
-//! Invariants: the handler never waits (starts, stops and timers run in linked tasks); a child is restarted only
-//! after its task is gone; no child outlives its supervisor.
+//! The supervisor actor, which keeps its children alive according to its spec.
 //!
-//! All decisions are made by [`Machine`](crate::strategy::Machine); this module performs them. The ordered stop runs
-//! in `post_stop`, so that any way of stopping the actor is an orderly one: ractor itself would kill the children.
-//! When the supervisor is killed, ractor kills all linked actors and the linked tasks are aborted.
+//! - Parent: another supervisor, or none.
+//! - Uses: ractor's stop, kill and links to control its children, and [`SupervisorEvent`]s to notify its owner.
+//! - State after a restart: none. A restarted supervisor starts its static children again.
+//! - Invariants: the handler never waits, because starts, stops and timers run in linked tasks; a child is restarted
+//!   only after its task has finished; no child outlives its supervisor.
+//!
+//! [`Machine`](crate::strategy::Machine) makes all decisions, and this module performs them. The ordered shutdown runs
+//! in `post_stop`, so that it applies however the actor is stopped; ractor itself would kill the children. If the
+//! supervisor is killed, ractor kills all linked actors, and the linked tasks are aborted.
 
 mod child_start;
 mod exit_class;
@@ -31,10 +33,10 @@ use crate::strategy::{ChildCounts, ChildReport, Command, CommandError, Machine, 
 
 pub use child_start::{ChildStart, StartContext, StartError, StartedChild};
 
-/// Who hears of events. Called inside of the supervisor's actor: it must not wait.
+/// A callback for supervisor events. It runs inside the supervisor's actor and must not block.
 pub type EventSink = Arc<dyn Fn(SupervisorEvent) + Send + Sync>;
 
-/// What a supervisor is made from. Cloned for each life when the supervisor is itself a child.
+/// The configuration of a supervisor. Cloned for each start if the supervisor is itself a child.
 #[derive(Clone)]
 pub struct SupervisorArguments {
     spec: SupervisorSpec,
@@ -47,7 +49,7 @@ pub struct SupervisorArguments {
 }
 
 impl SupervisorArguments {
-    /// A supervisor without children.
+    /// Creates the arguments for a supervisor without children.
     pub fn new(spec: SupervisorSpec, clock: Arc<dyn Clock>) -> Self {
         let bounds = MailboxBounds::default();
         Self {
@@ -61,20 +63,20 @@ impl SupervisorArguments {
         }
     }
 
-    /// Adds a static child behind the others.
+    /// Appends a static child.
     #[must_use]
     pub fn child(mut self, spec: ChildSpec, start: ChildStart) -> Self {
         self.children.push((spec, start));
         self
     }
 
-    /// Sets where the jitter of the backoff comes from.
+    /// Sets the seed for the backoff jitter.
     #[must_use]
     pub fn seed(self, seed: u64) -> Self {
         Self { seed, ..self }
     }
 
-    /// Sets who hears of events.
+    /// Sets the callback for events.
     #[must_use]
     pub fn events(self, sink: impl Fn(SupervisorEvent) + Send + Sync + 'static) -> Self {
         Self {
@@ -83,7 +85,7 @@ impl SupervisorArguments {
         }
     }
 
-    /// Publishes the [`SupervisorHandle`] under a name while the supervisor lives.
+    /// Registers the [`SupervisorHandle`] under `name` for the supervisor's lifetime.
     #[must_use]
     pub fn named(self, names: &Names, name: impl Into<String>) -> Self {
         Self {
@@ -92,7 +94,7 @@ impl SupervisorArguments {
         }
     }
 
-    /// Sets how many commands and questions may wait.
+    /// Sets the mailbox capacity.
     #[must_use]
     pub fn bounds(self, bounds: MailboxBounds) -> Self {
         Self { bounds, ..self }
@@ -108,18 +110,18 @@ impl fmt::Debug for SupervisorArguments {
     }
 }
 
-/// Why a command to a supervisor was not carried out.
+/// An error from a command to a supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SupervisorError {
-    /// It was not delivered, or not answered in time.
+    /// The command was not delivered, or the reply timed out.
     #[error(transparent)]
     Mail(#[from] MailError),
-    /// It was refused, or it failed.
+    /// The command was rejected or failed.
     #[error(transparent)]
     Command(#[from] CommandError),
 }
 
-/// The verbs of a supervisor.
+/// A handle for controlling and inspecting a supervisor.
 #[derive(Debug, Clone)]
 pub struct SupervisorHandle {
     mailbox: Mailbox<SupervisorMessage>,
@@ -127,15 +129,15 @@ pub struct SupervisorHandle {
 }
 
 impl SupervisorHandle {
-    /// Starts a supervisor without a parent. Returns when its static children have started; when one has not, those
-    /// before it have been stopped again. The task ends with the supervisor.
+    /// Starts a root supervisor, and returns once its static children have started. If one fails to start, the earlier
+    /// ones are stopped again. The returned task finishes when the supervisor exits.
     pub async fn start(arguments: SupervisorArguments) -> Result<(Self, JoinHandle<()>), StartError> {
         let (arguments, slot) = with_slot(arguments);
         let (actor, task) = Supervisor::spawn(None, Supervisor, arguments).await?;
         Ok((Self::from_slot(&slot, &actor), task))
     }
 
-    /// Starts a supervisor under a parent; see [`ChildStart::supervisor`] for the usual way.
+    /// Starts a supervisor linked to `parent`. Most callers use [`ChildStart::supervisor`] instead.
     pub async fn start_linked(
         parent: &ActorCell,
         arguments: SupervisorArguments,
@@ -148,8 +150,8 @@ impl SupervisorHandle {
         ))
     }
 
-    /// Adds a child behind the others and starts it; OTP's `start_child`. When it does not start, the error comes
-    /// back and nothing else happens. After `TimedOut` the start may still succeed; ask [`Self::which_children`].
+    /// Appends a child and starts it, like OTP's `start_child`. A failed start returns the error and has no other
+    /// effect. After `TimedOut` the start may still succeed; check with [`Self::which_children`].
     pub async fn start_child(
         &self,
         spec: ChildSpec,
@@ -160,7 +162,7 @@ impl SupervisorHandle {
             .await
     }
 
-    /// Stops a child and keeps its spec, unless it is temporary. Returns when the child is gone.
+    /// Stops a child and keeps its spec, unless it is temporary. Returns once the child has exited.
     pub async fn terminate_child(&self, id: &ChildId, deadline: Duration) -> Result<(), SupervisorError> {
         self.command(Command::Terminate { id: id.clone() }, deadline)
             .await
@@ -171,42 +173,42 @@ impl SupervisorHandle {
         self.command(Command::Restart { id: id.clone() }, deadline).await
     }
 
-    /// Forgets a child that is down.
+    /// Removes a child that is down.
     pub async fn delete_child(&self, id: &ChildId, deadline: Duration) -> Result<(), SupervisorError> {
         self.command(Command::Delete { id: id.clone() }, deadline).await
     }
 
-    /// All children in start order.
+    /// Lists all children in start order.
     pub async fn which_children(&self, deadline: Duration) -> Result<Vec<ChildReport>, MailError> {
         self.mailbox
             .call_control(|reply| SupervisorMessage::GetChildren { reply }, deadline)
             .await
     }
 
-    /// The sums over all children.
+    /// Counts the children.
     pub async fn count_children(&self, deadline: Duration) -> Result<ChildCounts, MailError> {
         self.mailbox
             .call_control(|reply| SupervisorMessage::GetCounts { reply }, deadline)
             .await
     }
 
-    /// Begins an orderly stop: the children in reverse order, each in its own time.
+    /// Starts an orderly shutdown, which follows the spec's stop order and each child's shutdown policy.
     pub fn stop(&self, reason: &str) {
         self.cell
             .stop(Some(format!("{}: {reason}", exit_class::SHUTDOWN)));
     }
 
-    /// Kills the supervisor and, through the links, all below it. Nothing is stopped in order.
+    /// Kills the supervisor and, through the links, all its descendants, without an orderly shutdown.
     pub fn kill(&self) {
         self.cell.kill();
     }
 
-    /// Whether the supervisor is gone, and with it all below it.
+    /// Whether the supervisor and all its descendants have exited.
     pub fn has_ended(&self) -> bool {
         self.cell.get_status() == ActorStatus::Stopped
     }
 
-    /// Waits until the supervisor is gone; `TimedOut` when it is still there at the deadline.
+    /// Waits up to `deadline` for the supervisor to exit, and fails with `TimedOut` otherwise.
     pub async fn wait(&self, deadline: Duration) -> Result<(), MailError> {
         self.cell
             .wait(Some(deadline))
@@ -216,7 +218,7 @@ impl SupervisorHandle {
 
     async fn command(&self, command: Command<ChildStart>, deadline: Duration) -> Result<(), SupervisorError> {
         let ask = |reply| SupervisorMessage::Command { command, reply };
-        // The control lane would let stops overtake starts, but then a stop could overtake its own start.
+        // Use the data lane. On the control lane, a stop could overtake the start of the same child.
         Ok(self.mailbox.call(ask, deadline).await??)
     }
 
@@ -232,7 +234,7 @@ impl SupervisorHandle {
     }
 }
 
-/// Where `pre_start` leaves the one mailbox of the actor.
+/// The cell in which `pre_start` stores the actor's only mailbox.
 type HandleSlot = Arc<OnceLock<Mailbox<SupervisorMessage>>>;
 
 fn with_slot(arguments: SupervisorArguments) -> ((SupervisorArguments, HandleSlot), HandleSlot) {
@@ -240,10 +242,10 @@ fn with_slot(arguments: SupervisorArguments) -> ((SupervisorArguments, HandleSlo
     ((arguments, Arc::clone(&slot)), slot)
 }
 
-/// The protocol.
+/// The messages that a supervisor handles.
 #[derive(Debug)]
 enum SupervisorMessage {
-    /// Carries out a command, and answers when it is done.
+    /// Runs a command, and replies when it has finished.
     Command {
         command: Command<ChildStart>,
         reply: RpcReplyPort<Result<(), CommandError>>,
@@ -254,7 +256,7 @@ enum SupervisorMessage {
     GetCounts {
         reply: RpcReplyPort<ChildCounts>,
     },
-    /// Linked tasks have left something in the inbox.
+    /// A linked task has added an event to the inbox.
     Woken,
 }
 
@@ -374,7 +376,7 @@ impl Actor for Supervisor {
 }
 
 fn answer<T>(reply: RpcReplyPort<T>, value: T) {
-    // Who asked may have given up; that is no trouble of the supervisor.
+    // The caller may have stopped waiting, which is not an error.
     let _ = reply.send(value);
 }
 

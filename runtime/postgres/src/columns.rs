@@ -1,4 +1,4 @@
-//! Conversions between the values of the ports and columns.
+//! Conversions between the ports' types and column values.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
@@ -6,7 +6,7 @@ use anthill_contracts::ports::store::StoreError;
 use anthill_store::journal::{GENESIS, JournalHead};
 use tokio_postgres::Row;
 
-/// Converts a number to a `bigint`. No stored number is as large as those that it saturates.
+/// Converts a number to a `bigint`, saturating at `i64::MAX`. No stored number is that large.
 pub(crate) fn bigint(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
@@ -16,14 +16,14 @@ pub(crate) fn column<'a, T, F>(items: &'a [T], field: impl Fn(&'a T) -> F) -> Ve
     items.iter().map(field).collect()
 }
 
-/// Reads a `bigint`, and NULL as 0.
+/// Reads a `bigint`. NULL reads as 0.
 pub(crate) fn number(row: &Row, column: usize) -> u64 {
     row.get::<_, Option<i64>>(column)
         .unwrap_or_default()
         .cast_unsigned()
 }
 
-/// Converts the bytes of an id or a digest.
+/// Converts the bytes of an id or a digest to an array, and fails if their length is wrong.
 pub(crate) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError> {
     bytes.try_into().map_err(|_| StoreError::Corrupt {
         detail: format!(
@@ -33,18 +33,16 @@ pub(crate) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError>
     })
 }
 
-/// Reads a hash, and NULL as the hash before the first frame.
+/// Reads a hash. NULL reads as the genesis hash, which precedes the first frame.
 pub(crate) fn hash(row: &Row, column: usize) -> Result<Digest, StoreError> {
     let bytes: Option<&[u8]> = row.get(column);
     bytes.map_or(Ok(GENESIS), |bytes| fixed(bytes).map(Digest::from_bytes))
 }
 
-/// Reads a job's id.
 pub(crate) fn job_id(row: &Row, column: usize) -> Result<JobId, StoreError> {
     fixed(row.get(column)).map(JobId::from_bytes)
 }
 
-/// Reads an array of job ids.
 pub(crate) fn job_ids(row: &Row, column: usize) -> Result<Vec<JobId>, StoreError> {
     let ids = row.get::<_, Vec<&[u8]>>(column).into_iter();
     ids.map(|bytes| fixed(bytes).map(JobId::from_bytes)).collect()
@@ -64,7 +62,7 @@ pub(crate) fn key(job_id: &JobId) -> &[u8] {
     job_id.as_bytes()
 }
 
-/// Returns the row of a statement that always has one.
+/// Returns the row of a statement that always returns one.
 pub(crate) fn only(rows: &[Row]) -> &Row {
     rows.first().expect("the statement returns one row")
 }

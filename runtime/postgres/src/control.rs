@@ -1,7 +1,7 @@
 //! Control rows and the operators' audit log in `PostgreSQL`.
 //!
-//! Every write is one statement, so a frozen node holds no lock. It carries a random id that is committed with it, so sending it
-//! again after an unknown commit returns the first outcome.
+//! Every write is one statement, so a frozen node holds no lock. A write carries a random id that is committed with it,
+//! so a retry after a commit with an unknown result returns the first outcome.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,19 +38,20 @@ const WRITE: &str = "
         INSERT INTO anthill.audit SELECT new.* FROM unnest($13, $14, $15, $16, $17, $18, $19, $20, $21) new, written)
     SELECT outcome FROM attempt";
 
-/// The number of ids of settled writes that are deleted together.
+/// The number of settled write ids that are deleted in one batch.
 const SETTLED_MAX: usize = 256;
 
 /// The control store of a cluster.
 pub struct PgControl {
     db: Database,
-    /// Held by a write to the audit log, so that the writers of one node do not invalidate each other's reads.
+    /// Held during a write to the audit log, so that the writers of one node do not invalidate each other's reads.
     logging: Mutex<()>,
-    /// The ids of writes that were sent only once, so that no repeat can arrive. Other ids expire after a day.
+    /// The ids of writes that were sent only once. No retry of them can arrive, so they can be deleted early. Other ids
+    /// expire after a day.
     settled: Mutex<Vec<i64>>,
 }
 
-/// The change of a row.
+/// A change to one control row.
 #[derive(Debug)]
 struct RowChange {
     space: ControlSpace,
@@ -60,10 +61,10 @@ struct RowChange {
     new: Option<(Vec<u8>, [u8; 32])>,
 }
 
-/// The change of the audit log.
+/// A change to the audit log.
 #[derive(Debug, Default)]
 struct LogChange {
-    /// The revision of the log from which it was computed.
+    /// The log revision from which the change was computed.
     revision: Option<i64>,
     chains: Vec<Sealed>,
     removed: Vec<i64>,
@@ -73,9 +74,9 @@ struct LogChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Written,
-    /// The row has another version.
+    /// The row's version is not the expected one.
     Conflict,
-    /// The audit log has another revision.
+    /// The audit log's revision is not the expected one.
     Stale,
 }
 
@@ -103,7 +104,7 @@ impl RowChange {
 }
 
 impl PgControl {
-    /// Returns the store on a database, which is as patient as the handle.
+    /// Creates the store. It is patient during an outage if `db` is.
     pub fn new(db: Database) -> Self {
         Self {
             db,
@@ -251,7 +252,7 @@ fn stored(row: &Row) -> StoredRow {
     }
 }
 
-/// Reads a text from a `bytea` column. One that damage has made invalid then fails its hash.
+/// Reads text from a `bytea` column. Invalid UTF-8 from corruption is replaced, and the row then fails its hash check.
 fn text(row: &Row, column: usize) -> String {
     String::from_utf8_lossy(row.get(column)).into_owned()
 }

@@ -21,8 +21,8 @@ mod rows;
 
 use rows::{assignment, bytes, card_text, resources};
 
-/// Rows of other owners are locked too, so that a repeat waits for the replica like the first attempt. The row of a rejected
-/// submission, which has no journal, is deleted.
+/// Updates the assignments of the jobs that a node owns. Rows of other owners are locked too, so that a retry waits for
+/// the replica as the first attempt did. The row of a rejected submission, which has no journal, is deleted.
 const ASSIGN: &str = "
     WITH held AS MATERIALIZED (
         SELECT job_id, owner, epoch FROM anthill.jobs WHERE job_id = ANY ($2) AND anthill.limit_lock_waits('5s')
@@ -48,14 +48,14 @@ const SEND: &str = "
 #[derive(Clone)]
 pub struct PgCoordinator {
     database: Database,
-    /// Connections of their own for polls, which must not queue behind other statements.
+    /// Dedicated connections for polls, which must not queue behind other statements.
     polling: Database,
-    /// The number of each node's last claim whose outcome is known. A claim that failed is repeated under the same number.
+    /// The number of each node's last claim whose outcome is known. A failed claim is retried under the same number.
     claims: Arc<Mutex<BTreeMap<NodeId, i64>>>,
 }
 
 impl PgCoordinator {
-    /// Returns a coordinator that is as patient as this handle. Polls are never retried.
+    /// Creates a coordinator that is patient during an outage if `database` is. Polls are never retried.
     pub fn new(database: &Database) -> Self {
         Self {
             database: database.clone(),
@@ -64,7 +64,7 @@ impl PgCoordinator {
         }
     }
 
-    /// Returns the same coordinator on another handle of its database.
+    /// Returns the same coordinator on another handle to its database.
     #[must_use]
     pub fn on(&self, database: &Database) -> Self {
         Self {
@@ -73,7 +73,7 @@ impl PgCoordinator {
         }
     }
 
-    /// Runs a statement that changes one row unless its node has departed.
+    /// Runs a statement that changes one row if its node is still live, and returns `LeaseLost` if it changed none.
     async fn as_live(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<(), StoreError> {
         match self.database.execute(sql, parameters).await? {
             0 => Err(StoreError::LeaseLost),

@@ -1,6 +1,7 @@
-//! The pool of connections, and the retries that bridge an outage.
+//! The connection pool, and the retries that bridge an outage.
 //!
-//! Connections keep no session state and prepare no named statements, so they work through a pooler in transaction mode.
+//! Connections keep no session state and prepare no named statements, so they work through a pooler in transaction
+//! mode.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,10 +21,10 @@ use crate::metrics::{DURATION, QUERIES, RETRIES, UP};
 use crate::parameter::Parameter;
 use crate::url::DatabaseUrl;
 
-/// Connections of a node's main pool.
+/// Size of a node's main pool.
 const CONNECTIONS: usize = 8;
 
-/// Connections of a [reserved](Database::reserved) pool.
+/// Size of a [reserved](Database::reserved) pool.
 const RESERVED_CONNECTIONS: usize = 2;
 
 /// The timeout of a statement, and of the wait for a connection. TCP detects a dead peer sooner; this covers a proxy that hangs.
@@ -32,17 +33,19 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of opening a connection, over all hosts of the URL.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// How long a prompt handle retries.
+/// The time for which a prompt handle retries.
 const PROMPT: Duration = Duration::from_secs(2);
 
-/// The first and the longest wait between two attempts.
+/// The initial and the maximum delay between attempts.
 const WAITS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
 
-/// The server ends the transaction of a frozen node, whose locks would otherwise block the takeover of its jobs.
+/// The idle timeout makes the server end the transaction of a frozen node, whose locks would otherwise block the
+/// takeover of its jobs.
 const BEGIN: &str =
     "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = 3000";
 
-/// A handle on the database. A *prompt* handle reports an outage after two seconds; a *patient* one waits until it ends.
+/// A handle to the database. A *prompt* handle reports an outage after two seconds; a *patient* one waits until it
+/// ends.
 #[derive(Clone)]
 pub struct Database {
     server: Arc<Server>,
@@ -73,13 +76,13 @@ impl Server {
             .expect("the pool has a runtime for its timeouts")
     }
 
-    /// Records whether the server responds, and logs a change.
+    /// Records whether the server responds, and logs any change.
     fn note(&self, outage: Option<&StoreError>) {
         gauge!(UP).set(u8::from(outage.is_none()));
         let was_down = self.is_down.swap(outage.is_some(), Ordering::Relaxed);
         match outage {
             Some(error) if !was_down => warn!(database = %self.url, %error, "cannot reach the database"),
-            // At the level of the outage, so that a log shows both.
+            // Same log level as the outage, so that a log shows both.
             None if was_down => warn!(database = %self.url, "the database is available again"),
             _ => {}
         }
@@ -132,7 +135,7 @@ impl Database {
         self.is_patient.store(false, Ordering::Relaxed);
     }
 
-    /// Repeats work while it fails with [`StoreError::Unavailable`]. A failed attempt may have committed.
+    /// Retries `work` while it fails with [`StoreError::Unavailable`]. A failed attempt may have committed.
     pub(crate) async fn retry<T, F>(&self, mut work: impl FnMut() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
@@ -143,7 +146,8 @@ impl Database {
         let mut is_first = true;
         loop {
             let outcome = work().await;
-            // A process that was frozen finds its deadline passed and its connection closed, although the database is well.
+            // Always retry once: a process that was frozen finds its deadline passed and its connection closed,
+            // although the database is healthy.
             let may_retry = is_first || self.is_patient.load(Ordering::Relaxed) || clock.mono() < deadline;
             if !may_retry || !matches!(outcome, Err(StoreError::Unavailable { .. })) {
                 return outcome;
@@ -175,7 +179,8 @@ impl Database {
             StoreError::Unusable { detail } if !server.was_reached.load(Ordering::Relaxed) => {
                 return Err(unusable(format!("{}: {detail}", server.url)));
             }
-            // Credentials that worked before are being rotated, or the server is being replaced: jobs wait for that.
+            // If credentials worked before, they are being rotated or the server is being replaced, so jobs wait as in
+            // an outage.
             StoreError::Unusable { detail } => unavailable(detail),
             error => error,
         };
@@ -200,7 +205,7 @@ impl Database {
     }
 }
 
-/// One connection. It is closed instead of reused if it is dropped within a statement or a transaction.
+/// A pooled connection. It is closed instead of reused if it is dropped during a statement or a transaction.
 pub(crate) struct Connection {
     client: Option<Object>,
     database: Database,
@@ -234,13 +239,11 @@ impl Connection {
         self.send(|client| client.batch_execute(sql)).await
     }
 
-    /// Starts a transaction.
     pub(crate) async fn begin(&mut self) -> Result<(), StoreError> {
         self.is_in_transaction = true;
         self.script(BEGIN).await
     }
 
-    /// Commits the transaction.
     pub(crate) async fn commit(&mut self) -> Result<(), StoreError> {
         self.script("COMMIT").await?;
         self.is_in_transaction = false;

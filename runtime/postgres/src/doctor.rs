@@ -6,13 +6,12 @@ use crate::database::Database;
 use crate::failure::unusable;
 use crate::schema::check_server;
 
-/// A transaction that is older than this many seconds keeps `VACUUM` from removing dead rows long enough to slow nodes down.
+/// Maximum age of a transaction. An older one delays `VACUUM`'s removal of dead rows enough to slow nodes down.
 const TRANSACTION_SECONDS_MAX: i64 = 300;
 
-/// The state of a server.
+/// The durability settings and replication state of a database server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerState {
-    /// The server's version.
     pub version: String,
     has_fsync: bool,
     /// Whether the role may use the schema, or create it.
@@ -20,7 +19,7 @@ pub struct ServerState {
     synchronous_commit: String,
     names_standbys: bool,
     replicas: i64,
-    /// Replicas that are known to be asynchronous. Only the role `pg_read_all_stats` sees which they are.
+    /// The number of replicas that are known to be asynchronous. Only the role `pg_read_all_stats` can see this.
     asynchronous: i64,
     /// The process id and the age in seconds of the oldest transaction that this role can see.
     oldest: Option<(i32, i64)>,
@@ -43,7 +42,7 @@ impl ServerState {
         ))
     }
 
-    /// Returns the settings that can lose acknowledged writes or slow the cluster down, each with its remedy.
+    /// Returns a warning with a remedy for each condition that can lose acknowledged writes or slow the cluster down.
     pub fn warnings(&self) -> Vec<String> {
         let commit = self.synchronous_commit.as_str();
         let loss = "a failover can lose acknowledged jobs and repeat effects";

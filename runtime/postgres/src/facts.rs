@@ -1,6 +1,7 @@
-//! The facts of all nodes, from which a node with an empty disk catches up.
+//! The archive of all nodes' facts, from which a node with an empty disk catches up.
 //!
-//! A cursor is the oldest transaction that was still running at a read. A sequence would skip rows that commit out of order.
+//! A cursor is the oldest transaction that was still running at a read. A sequence is not used, because it would skip
+//! rows that commit out of order.
 
 use anthill_contracts::id::{JobId, ReceiptId};
 use anthill_contracts::ports::clock::Timestamp;
@@ -28,7 +29,6 @@ const WRITE_RECEIPTS: &str = "
 pub struct PgFacts(Database);
 
 impl PgFacts {
-    /// Returns the archive in this database.
     pub const fn new(database: Database) -> Self {
         Self(database)
     }

@@ -1,4 +1,4 @@
-//! The driver's errors as errors of the store: those that pass when the database is back, and those that do not.
+//! Classifies the driver's errors as transient or permanent store errors.
 
 use std::error::Error;
 use std::fmt::Display;
@@ -9,14 +9,14 @@ use anthill_contracts::ports::store::StoreError;
 use rustls::CertificateError;
 use tokio_postgres::error::Severity;
 
-/// Prefixes of the `SQLSTATE` codes after which a statement is sent again: lost connections, a read-only server, a transaction that
-/// idled or deadlocked, exhausted resources, and shutdowns.
+/// Prefixes of the `SQLSTATE` codes after which a statement is retried: lost connections, a read-only server, a
+/// transaction that idled or deadlocked, exhausted resources, and shutdowns.
 const TRANSIENT: [&str; 7] = ["08", "25006", "25P03", "40", "53", "55P03", "57"];
 
-/// Prefixes of the codes that end a connection for a reason that waiting does not change: its user, database or options.
+/// Prefixes of the codes that end a connection for a permanent reason: its user, database or options.
 const LOGIN: [&str; 5] = ["0A", "22", "28", "3D", "42"];
 
-/// Phrases of a failed login, with their remedies.
+/// Phrases in the errors of failed logins, with their remedies.
 const LOGIN_REMEDIES: [(&str, &str); 4] = [
     (
         "password authentication failed",
@@ -49,7 +49,7 @@ pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
     messages.collect::<Vec<_>>().join(": ")
 }
 
-/// Classifies the error of a statement. A server's detail is left out, because it may quote rows.
+/// Classifies the error of a statement. The server's detail field is omitted, because it may quote rows.
 pub(crate) fn of_statement(error: &tokio_postgres::Error) -> StoreError {
     let Some(rejection) = error.as_db_error() else {
         let is_lost = error.is_closed() || error.source().is_some_and(<dyn Error>::is::<io::Error>);

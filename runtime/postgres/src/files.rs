@@ -1,7 +1,8 @@
 //! Uploads and pushed bundles in the database, with a cache on the node's disk.
 //!
-//! The database decides what exists: every fetch asks it, so a cached copy of a removed item is never returned. An upload is stored as
-//! a tar archive of its visible files, not as it was sent, because hidden files may hold keys and do not count against a limit.
+//! The database is the source of truth: every fetch queries it, so a cached copy of a removed item is never returned.
+//! An upload is stored as a tar archive of its visible files, not as it was sent, because hidden files may hold keys
+//! and do not count against a limit.
 
 use std::collections::BTreeSet;
 use std::io::{Cursor, Read};
@@ -27,10 +28,10 @@ mod parts;
 
 const KINDS: [FileKind; 2] = [FileKind::Upload, FileKind::Bundle];
 
-/// The maximum number of concurrent downloads.
 const DOWNLOADS_MAX: usize = 8;
 
-/// Finds a file. Its time of use is written at most once a minute, so that jobs over one upload do not queue for its row.
+/// Finds a file. Its last-use time is written at most once a minute, so that jobs that share an upload do not queue for
+/// its row.
 const FIND: &str = "
     WITH found AS (
         SELECT id, used_at < anthill.file_time() - 60000 AS is_stale FROM anthill.files
@@ -50,12 +51,12 @@ const REMOVE: &str = "
     UPDATE anthill.files SET state = 'removed'
     WHERE (tenant, kind, digest, used_at) = ($1, $2, $3, $4) AND state = 'complete'";
 
-/// The file store of a cluster, as one node uses it. Clones share the cache.
+/// One node's handle to the cluster's file store. Clones share the cache.
 #[derive(Clone)]
 pub struct PgFiles {
     database: Database,
     cache: DirectoryFiles,
-    /// Locks by digest, so that jobs that need the same item download it once.
+    /// Locks, striped by digest, so that jobs that need the same item download it once.
     downloads: Arc<[Mutex<()>; DOWNLOADS_MAX]>,
 }
 
@@ -75,7 +76,7 @@ impl PgFiles {
         }
     }
 
-    /// Returns the same store on another handle of its database, such as a patient one.
+    /// Returns the same store on another handle to its database, such as a patient one.
     #[must_use]
     pub fn on(&self, database: Database) -> Self {
         Self {
@@ -142,7 +143,7 @@ impl PgFiles {
         let id: Vec<u8> = database.query(sql, &[&tenant, &kind, &digest, &size]).await?[0].get(0);
         parts::write(database, &id, content).await?;
         let published = publish(Some(id.clone())).await;
-        // The draft remains if another writer was faster. If it cannot be deleted now, a later trim deletes it.
+        // The draft still exists if another writer was faster. If it cannot be deleted now, a later trim deletes it.
         let sql = "UPDATE anthill.files SET state = 'removed' WHERE id = $1 AND state = 'draft'";
         if database.execute(sql, &[&id]).await == Ok(1) {
             let _ = parts::purge(database).await;
@@ -316,7 +317,7 @@ fn columns(key: &FileKey) -> (&str, &'static str, &[u8]) {
     (key.tenant.as_str(), kind_name(key.kind), key.digest.as_bytes())
 }
 
-/// Decodes a row of a listing. No key can name a row that fails here.
+/// Decodes a row of a listing. An invalid row yields `None`, and no key can refer to it.
 fn listed(kind: FileKind, row: &Row) -> Option<StoredFile> {
     let key = FileKey {
         tenant: row.get::<_, &str>(0).parse().ok()?,

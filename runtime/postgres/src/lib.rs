@@ -1,4 +1,4 @@
-//! The store ports on `PostgreSQL`, through which several daemons form one cluster.
+//! `PostgreSQL` implementations of the store ports, through which several daemons form one cluster.
 //!
 //! It may depend on `contracts` and `store`.
 

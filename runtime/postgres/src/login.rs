@@ -1,4 +1,5 @@
-//! Opens connections with the credentials that the URL's file, the password file and the certificate files hold at that moment.
+//! Opens connections, rereading the credentials from the URL's file, the password file and the certificate files each
+//! time.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +17,7 @@ use tracing::warn;
 use crate::failure::unusable;
 use crate::url::DatabaseUrl;
 
-/// The source of a pool's connections. Clones share their state.
+/// Opens a pool's connections. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Connector(Arc<Shared>);
 
@@ -25,7 +26,7 @@ struct Shared {
     latest: Mutex<Latest>,
 }
 
-/// The last usable login, and the reason why the files have yielded none since.
+/// The last usable login, and the error if rereading the files has failed since.
 struct Latest {
     login: Login,
     problem: Option<StoreError>,
@@ -56,7 +57,7 @@ impl Connect for Connector {
     fn connect(&self, _: &Config) -> BoxFuture<'_, Result<(Client, JoinHandle<()>), tokio_postgres::Error>> {
         Box::pin(async move {
             let shared = Arc::clone(&self.0);
-            // It fails only while the runtime shuts down.
+            // This fails only while the runtime shuts down.
             let _ = spawn_blocking(move || shared.refresh()).await;
             let Login { config, tls } = self.0.login();
             let driver = ConfigConnectImpl { tls };
@@ -74,7 +75,7 @@ impl Shared {
             .clone()
     }
 
-    /// Reads the files again. Unusable ones leave the last login in place, because a rotation may be half done.
+    /// Rereads the files. If they are unusable, the last login stays in effect, because a rotation may be half done.
     fn refresh(&self) {
         let read = self.current_url().and_then(|url| Login::read(&url));
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -100,7 +101,7 @@ impl Shared {
         };
         let text = read_file(file)?;
         let url = DatabaseUrl::parse_with(text.trim_start_matches('\u{feff}'), self.url.variables.clone())?;
-        // Open connections would go on writing to the old database.
+        // Reject another server or database, because open connections would keep writing to the old one.
         if !url.servers().eq(self.url.servers())
             || url.config.get_hostaddrs() != self.url.config.get_hostaddrs()
             || url.database() != self.url.database()
@@ -138,8 +139,8 @@ fn read_file(file: &Path) -> Result<String, StoreError> {
     fs::read_to_string(file).map_err(|error| unusable(format!("cannot read `{}`: {error}", file.display())))
 }
 
-/// Looks a password up in lines of `HOST:PORT:DATABASE:USER:PASSWORD`. The driver has one password for all hosts, so the first
-/// host with a line decides.
+/// Looks up a password in lines of `HOST:PORT:DATABASE:USER:PASSWORD`. The driver has one password for all hosts, so
+/// the first host with a matching line decides.
 fn password_in(lines: &str, url: &DatabaseUrl) -> Option<String> {
     let database = url.database().unwrap_or_default();
     let user = url.config.get_user().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The metrics of the connection to the database.
+//! Metrics of the database connection.
 
 use ::metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
 
@@ -8,7 +8,7 @@ pub const UP: &str = "anthill_postgres_ready";
 pub const QUERIES: &str = "anthill_postgres_queries_total";
 /// Seconds that a statement took.
 pub const DURATION: &str = "anthill_postgres_query_duration_seconds";
-/// Operations that were repeated because the database was unavailable.
+/// Operations that were retried because the database was unavailable.
 pub const RETRIES: &str = "anthill_postgres_retries_total";
 
 /// Describes the metrics to the recorder.

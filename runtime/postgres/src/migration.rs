@@ -1,20 +1,20 @@
-//! The progress of moving a data directory into the database. No node starts while a move is unfinished.
+//! Tracks the migration of a data directory into the database. No node starts while a migration is unfinished.
 
 use anthill_contracts::ports::store::{JobRow, StoreError};
 
 use crate::database::Database;
 use crate::failure::unusable;
 
-/// The state of a database as the target of a move.
+/// The state of a database as the target of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// The id of the move that was started here.
+    /// The id of the migration that was started here, if any.
     pub origin: Option<String>,
-    /// Its summary, once it is finished.
+    /// The migration's summary, once it is finished.
     pub summary: Option<String>,
     /// The number of nodes that have joined and not departed.
     pub nodes: u64,
-    /// Whether a node or a move has stored anything.
+    /// Whether a node or a migration has stored anything.
     pub has_data: bool,
 }
 
@@ -34,7 +34,7 @@ pub async fn target(database: &Database) -> Result<Target, StoreError> {
     })
 }
 
-/// Fails if a move into the database is unfinished.
+/// Fails if a migration into the database is unfinished.
 pub async fn check_finished(database: &Database) -> Result<(), StoreError> {
     let sql = "SELECT FROM anthill.migration WHERE summary IS NULL";
     if database.query(sql, &[]).await?.is_empty() {
@@ -45,13 +45,13 @@ pub async fn check_finished(database: &Database) -> Result<(), StoreError> {
     ))
 }
 
-/// Records the start of a move, unless one is recorded.
+/// Records the start of a migration, unless one is already recorded.
 pub async fn start(database: &Database, origin: &str) -> Result<(), StoreError> {
     let sql = "INSERT INTO anthill.migration (origin) VALUES ($1) ON CONFLICT DO NOTHING";
     database.execute(sql, &[&origin]).await.map(drop)
 }
 
-/// Makes an imported job due. The node that claims it works out its needs and its real wake time.
+/// Makes an imported job due. The node that claims it computes its required resources and its real wake time.
 pub async fn make_due(database: &Database, job: &JobRow) -> Result<(), StoreError> {
     let sql = "UPDATE anthill.jobs SET tenant = $2, wake_at = 0 WHERE job_id = $1 AND owner IS NULL";
     let job_id = job.job_id.as_bytes().to_vec();
@@ -61,7 +61,7 @@ pub async fn make_due(database: &Database, job: &JobRow) -> Result<(), StoreErro
     }
 }
 
-/// Records the end of a move, after which nodes may start.
+/// Records the end of a migration, after which nodes may start.
 pub async fn finish(database: &Database, summary: &str) -> Result<(), StoreError> {
     let sql = "UPDATE anthill.migration SET summary = $1";
     database.execute(sql, &[&summary]).await.map(drop)

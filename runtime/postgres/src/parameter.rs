@@ -1,4 +1,5 @@
-//! Parameters that state their SQL type, so that a statement needs one round trip and no name.
+//! Statement parameters with explicit SQL types, so that a statement needs one round trip and no named prepared
+//! statement.
 
 use tokio_postgres::types::{ToSql, Type};
 

@@ -1,4 +1,4 @@
-//! Creation of the schema, and the active format: the newest one that the nodes of a cluster may write.
+//! Schema migrations, and the active format: the newest one that the nodes of a cluster may write.
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +11,7 @@ use crate::failure::unusable;
 use crate::url::DatabaseUrl;
 
 /// The scripts that lead to each version of the schema. A released version is never edited. Older nodes may still be
-/// running when a script does, and may return after it, so it may only add to the schema.
+/// running when a script runs, or rejoin afterwards, so a script may only add to the schema.
 const MIGRATIONS: [&[&str]; 6] = [
     &[
         "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
@@ -33,10 +33,10 @@ const MIGRATIONS: [&[&str]; 6] = [
     &[include_str!("schema/poll.sql")],
 ];
 
-/// The name of the schema's version among the formats.
+/// The name of the row in `anthill.formats` that holds the schema version.
 const SCHEMA: &str = "schema";
 
-/// The name of the active format, in the database and in the cards of nodes.
+/// The name of the active format, in the database and in node cards.
 pub const FORMAT: &str = "event";
 
 /// The oldest supported server, as `server_version_num`.
@@ -65,7 +65,8 @@ impl Database {
             let found = written.get(SCHEMA).copied().unwrap_or_default();
             if found == 0 {
                 let sql = "SELECT 1 FROM pg_namespace WHERE nspname = 'anthill'";
-                // `IF NOT EXISTS` would need the right to create it, also where an administrator has done so.
+                // `IF NOT EXISTS` would need the right to create the schema, even if an administrator has already
+                // created it.
                 if conn.query(sql, &[]).await?.is_empty() {
                     conn.script("CREATE SCHEMA anthill").await?;
                 }
@@ -92,7 +93,8 @@ impl Database {
         }))
     }
 
-    /// Migrates a restored database, and raises its format to at least this one. The nodes that it lists are those of the backup.
+    /// Migrates a restored database, and raises its format to at least `format`. The nodes in its tables must be
+    /// leftovers from the backup, so this fails if one still renews its lease.
     pub async fn prepare_restored(&self, format: u8) -> Result<(), StoreError> {
         if written(&mut self.connection().await?).await?.is_empty() {
             return Err(unusable(
@@ -120,10 +122,11 @@ impl Database {
         self.execute(sql, &[&FORMAT, &i32::from(format)]).await.map(drop)
     }
 
-    /// Makes the newest of these formats the active one, unless one of them is. If live nodes do not read it, this changes nothing
-    /// and returns their names. Fails if the active format is newer.
+    /// Makes the newest of `formats` the active format, unless one of them is already active. If live nodes cannot read
+    /// it, this changes nothing and returns their names. Fails if the active format is newer.
     ///
-    /// A node must have joined before it calls this. So if an older node starts meanwhile, either it is named here, or it is rejected.
+    /// A node must have joined before it calls this. So an older node that starts concurrently is either returned here
+    /// or rejected.
     pub async fn adopt_format(&self, formats: &RangeInclusive<u8>) -> Result<Vec<String>, StoreError> {
         self.retry(|| async {
             let mut conn = self.connection().await?;
@@ -145,7 +148,7 @@ impl Database {
     }
 }
 
-/// Fails if the server is too old, or is set up in a way that breaks the fence or users' text.
+/// Fails if the server is too old, or is configured in a way that breaks the fence or cannot store users' text.
 pub(crate) async fn check_server(conn: &mut Connection) -> Result<(), StoreError> {
     let sql = "SELECT current_setting('server_version_num')::integer, current_setting('server_version'),
                       current_setting('default_transaction_isolation'), current_setting('server_encoding')";
@@ -156,7 +159,7 @@ pub(crate) async fn check_server(conn: &mut Connection) -> Result<(), StoreError
                 "PostgreSQL {version} is too old: expected 15 or newer"
             )));
         }
-        // At a higher level the fence of an append does not see a concurrent takeover.
+        // At a higher isolation level, the fence of an append does not see a concurrent takeover.
         if isolation != "read committed" {
             return Err(unusable(format!(
                 "the default isolation level is `{isolation}`: run `ALTER ROLE CURRENT_USER SET \
@@ -180,7 +183,7 @@ fn check_readable(active: u32, known: u8) -> Result<(), StoreError> {
     Err(StoreError::TooNew { detail })
 }
 
-/// Returns the formats that the cluster writes; none before the schema exists.
+/// Returns the formats that the cluster writes, which are empty before the schema exists.
 async fn written(conn: &mut Connection) -> Result<Formats, StoreError> {
     let sql = "SELECT 1 FROM pg_tables WHERE schemaname = 'anthill' AND tablename = 'formats'";
     if conn.query(sql, &[]).await?.is_empty() {
@@ -200,7 +203,7 @@ async fn write(conn: &mut Connection, name: &str, number: u32) -> Result<(), Sto
     conn.execute(sql, &[&name, &number.cast_signed()]).await.map(drop)
 }
 
-/// Returns the names of the live nodes that do not read this format.
+/// Returns the names of the live nodes that cannot read this format.
 async fn older_nodes(conn: &mut Connection, number: u32) -> Result<Vec<String>, StoreError> {
     let sql = "SELECT card::jsonb ->> 'name' FROM anthill.nodes
                WHERE coalesce((card::jsonb -> 'formats' ->> $1)::integer, 0) < $2 ORDER BY 1";

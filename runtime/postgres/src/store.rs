@@ -47,15 +47,15 @@ mod rows;
 mod views;
 mod writer;
 
-/// Maximum number of readers in the projector's queue. Further ones wait for room.
+/// Capacity of the projector's request queue. Further readers wait.
 const REQUESTS_MAX: usize = 1024;
 
 /// Maximum number and size of the cached blobs of first frames.
 const BUNDLE_FILES_MAX: usize = 256;
 const BUNDLE_FILE_BYTES_MAX: usize = 64 * 1024;
 
-/// A handle on the store. The appends of every handle wait through an outage; its other calls wait only if it is
-/// [patient](Self::patient). The writer and the projector end with the last handle.
+/// A handle to the store. Appends wait through an outage on every handle; other calls wait only if the handle is
+/// [patient](Self::patient). The writer and the projector stop when the last handle is dropped.
 #[derive(Clone)]
 pub struct PgStore {
     db: Database,
@@ -63,7 +63,7 @@ pub struct PgStore {
 }
 
 struct Shared {
-    /// The patient handles of callers and of the writer.
+    /// The patient database handles: one for callers, and the writer's.
     patient: [Database; 2],
     clock: Arc<dyn Clock>,
     /// Identifies the frames of this node, across its restarts.
@@ -71,7 +71,7 @@ struct Shared {
     written: Arc<Written>,
     queue: Queue,
     requests: mpsc::Sender<Request>,
-    /// The compressed files of bundles, which each of their jobs brings again.
+    /// A cache of compressed bundle files, because the first frame of every job includes its bundle's files again.
     bundle_files: Mutex<BTreeMap<Digest, Packed>>,
     _tasks: JoinSet<()>,
 }
@@ -121,7 +121,7 @@ impl PgStore {
         }
     }
 
-    /// Waits until the read models include the frames that these jobs have now.
+    /// Waits until the read models include all current frames of these jobs.
     async fn project(&self, jobs: Vec<JobId>) -> Result<Failures, StoreError> {
         let stopped = || StoreError::Stopped {
             detail: "the projector has ended".to_owned(),
@@ -165,7 +165,8 @@ impl PgStore {
             blobs.push(packed);
         }
         let body = encode_events(&append.events)?;
-        // Admission rejects new features. This keeps one that it has missed from breaking the older nodes.
+        // Admission already rejects features that need a newer format. This check keeps one that it missed from
+        // breaking older nodes.
         if body[0] > BASE_FORMAT && body[0] > self.shared.patient[0].active_format().await? {
             let detail = format!("format {} is not active: run `anthill node finalize`", body[0]);
             return Err(StoreError::Invalid { detail });
@@ -181,7 +182,8 @@ impl PgStore {
 }
 
 impl Close for PgStore {
-    /// Rejects further appends and ends all waiting for the database. It does not block: [`Engine::writes`] waits for the queue.
+    /// Rejects further appends and stops all waiting for the database. It does not block; use [`Engine::writes`] to
+    /// wait for the queue.
     fn close(&self) -> Result<(), StoreError> {
         self.shared.queue.close();
         self.shared.patient.iter().for_each(Database::close);
@@ -225,7 +227,8 @@ impl JournalStore for PgStore {
 
     fn remove(&self, job_id: JobId, last_seq: u64) -> Stored<'_, ()> {
         Box::pin(async move {
-            // Its spending outlives it, and must be complete. A damaged journal is removed all the same.
+            // Project first, because the job's spending outlives it and must be complete. A damaged journal is removed
+            // anyway.
             if let Some(error @ StoreError::TooNew { .. }) = self.project(vec![job_id]).await?.remove(&job_id)
             {
                 return Err(error);
@@ -294,7 +297,7 @@ impl Engine for PgStore {
     }
 
     fn projects(&self) -> BoxFuture<'_, bool> {
-        // After an outage it continues by itself.
+        // An outage is not a failure here, because the projector recovers from it.
         Box::pin(async move {
             let outcome = self.project(self.shared.written.backlog.jobs()).await;
             !matches!(outcome, Err(StoreError::Stopped { .. }))

@@ -1,4 +1,4 @@
-//! TLS to the database: client certificates, and the levels of verification of `libpq`'s `sslmode`.
+//! TLS for database connections: client certificates, and the verification levels of `libpq`'s `sslmode`.
 
 mod verifier;
 
@@ -15,7 +15,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use self::verifier::{Verifier, parse};
 use crate::failure::unusable;
 
-/// The system's authorities. They are in many files, so they are read once.
+/// The system's root certificates. They are spread over many files, so they are loaded only once.
 static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> =
     LazyLock::new(|| store_of(rustls_native_certs::load_native_certs().certs));
 
@@ -28,15 +28,15 @@ pub(crate) enum Check {
     IssuerAndName,
 }
 
-/// The verification of the server, and the client's own certificate.
+/// Settings for server verification and the client certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct TlsOptions {
     pub(crate) check: Check,
-    /// The file of trusted certificates; without one, those of the system.
+    /// The file of trusted certificates. Defaults to the system's.
     pub(crate) roots: Option<String>,
     /// The file of the client's certificate and its intermediates.
     pub(crate) certificate: Option<String>,
-    /// The file of the client's key; without one, that of the certificate.
+    /// The file of the client's key. Defaults to the certificate file.
     pub(crate) key: Option<String>,
 }
 
@@ -78,7 +78,8 @@ impl TlsOptions {
         Ok(MakeRustlsConnect::new(config))
     }
 
-    /// Reads the client's certificate and key. `rustls`'s own check of the pair rejects X.509 version 1.
+    /// Reads the client's certificate and key and checks that they match. `rustls`'s check is not used, because it
+    /// rejects X.509 version 1.
     fn identity(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>, StoreError> {
         let Some(file) = &self.certificate else {
             return match self.key {

@@ -1,4 +1,4 @@
-//! The URL of a database. Neither its `Display` nor its errors contain the password.
+//! Parsing of database URLs. Neither `Display` nor errors reveal the password.
 
 mod parameters;
 
@@ -16,7 +16,7 @@ use self::parameters::Parameters;
 use crate::failure::unusable;
 use crate::tls::{Check, TlsOptions};
 
-/// The timeout of a connection attempt, and of data that the peer does not acknowledge.
+/// The timeout for connecting and for unacknowledged TCP data.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(5);
 
 const DEFAULT_PORT: u16 = 5432;
@@ -26,27 +26,25 @@ const DEFAULT_PORT: u16 = 5432;
 pub struct DatabaseUrl {
     pub(crate) config: Config,
     pub(crate) tls: TlsOptions,
-    /// The password file, if one is named.
     pub(crate) passfile: Option<PathBuf>,
-    /// The file that holds the URL, if there is one.
+    /// The file that contains the URL, if any.
     pub(crate) file: Option<PathBuf>,
-    /// `libpq`'s variables, and `HOME`.
+    /// `libpq`'s environment variables, and `HOME`.
     pub(crate) variables: BTreeMap<String, String>,
 }
 
 impl DatabaseUrl {
-    /// Parses a URL.
     pub fn parse(text: &str) -> Result<Self, StoreError> {
         Self::parse_with(text, BTreeMap::new())
     }
 
-    /// Parses a URL, and takes what it leaves out from `libpq`'s variables in this environment.
+    /// Parses a URL, taking missing parameters from `libpq`'s environment variables in `variables`.
     pub fn parse_with(text: &str, mut variables: BTreeMap<String, String>) -> Result<Self, StoreError> {
         variables.retain(|name, value| !value.is_empty() && (name.starts_with("PG") || name == "HOME"));
         Self::read(text.trim(), variables).map_err(|why| unusable(format!("invalid store URL: {why}")))
     }
 
-    /// Names the file that holds this URL. New connections take their credentials from it.
+    /// Sets the file that contains this URL. New connections read their credentials from it.
     #[must_use]
     pub fn stored_in(self, file: &Path) -> Self {
         Self {
@@ -73,7 +71,8 @@ impl DatabaseUrl {
             return Err("it names no host".to_owned());
         }
         if parameters.requires_scram()? {
-            // The driver cannot restrict methods, but it accepts only SCRAM when it binds the channel.
+            // The driver cannot restrict authentication methods, but it accepts only SCRAM if channel binding is
+            // required.
             config.channel_binding(ChannelBinding::Require);
         }
         let tls = choose_tls(&parameters, &mut config)?;
@@ -94,13 +93,13 @@ impl DatabaseUrl {
         hosts.map(move |(index, host)| (host, *ports.get(index).or(ports.first()).unwrap_or(&DEFAULT_PORT)))
     }
 
-    /// Returns the name of the database, which defaults to that of the user.
+    /// Returns the database name, which defaults to the user name.
     pub(crate) fn database(&self) -> Option<&str> {
         self.config.get_dbname().or(self.config.get_user())
     }
 }
 
-/// Sets the driver's TLS mode, and returns the options that the driver does not know.
+/// Sets the driver's TLS mode and returns the TLS options that the driver does not handle.
 fn choose_tls(parameters: &Parameters, config: &mut Config) -> Result<TlsOptions, String> {
     let (mode, check) = match parameters.get("sslmode").unwrap_or("prefer") {
         "disable" => (SslMode::Disable, Check::Nothing),
@@ -130,7 +129,8 @@ fn choose_tls(parameters: &Parameters, config: &mut Config) -> Result<TlsOptions
     })
 }
 
-/// Splits off the user and password. A password often contains `@`, `/` or `?` unencoded; no part of it may be read as the host.
+/// Splits off the user and password. Passwords often contain an unencoded `@`, `/` or `?`, and no part of one may be
+/// parsed as the host.
 fn split_credentials(rest: &str) -> (Option<&str>, &str) {
     let starts_options = |(at, _): &(usize, &str)| {
         let (server, query) = rest.split_at(*at);
@@ -146,7 +146,7 @@ fn split_credentials(rest: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// Makes a connection notice a dead server within seconds, and find the primary among several hosts.
+/// Configures connections to detect a dead server within seconds and to find the primary among several hosts.
 fn set_defaults(config: &mut Config) {
     if config.get_connect_timeout().is_none() {
         config.connect_timeout(NETWORK_TIMEOUT);

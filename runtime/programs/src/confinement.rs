@@ -1,42 +1,41 @@
-//! What a machine can hold programs to, and whether one that is `strict` may run there.
+//! The restrictions that a machine can enforce, and whether a `strict` program may run on it.
 //!
-//! Each system finds out by itself what it enforces. What follows from that is decided here for all of them, so that it can
-//! be tested without a kernel of each age.
+//! Each platform detects what it enforces. The decisions based on that are made here, so that they can be tested
+//! without every kernel version.
 
 use std::io;
 
-/// What a machine can hold programs to.
+/// The kinds of access that a machine's sandbox can restrict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holds {
-    /// Reading and writing of files.
+    /// Reading and writing files.
     pub files: bool,
-    /// Connections over the network.
     pub network: bool,
-    /// Signals to processes that the program has not started.
+    /// Sending signals to processes that the program did not start.
     pub signals: bool,
 }
 
 impl Holds {
-    /// Nothing at all.
+    /// No restriction is enforced.
     pub const NOTHING: Self = Self {
         files: false,
         network: false,
         signals: false,
     };
 
-    /// All that there is.
+    /// All restrictions are enforced.
     pub const EVERYTHING: Self = Self {
         files: true,
         network: true,
         signals: true,
     };
 
-    /// Whether that suffices for commands that a model writes.
+    /// Whether the enforcement suffices for commands that a model writes.
     pub(crate) const fn confines(self) -> bool {
         self.files && self.network
     }
 
-    /// Refuses a program that is `strict` where it is held to less than everything.
+    /// Rejects a `strict` program unless all restrictions are enforced.
     pub(crate) fn check(self, is_strict: bool) -> io::Result<()> {
         if is_strict && self != Self::EVERYTHING {
             return Err(io::Error::other(

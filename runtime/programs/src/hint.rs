@@ -1,7 +1,7 @@
-//! Advice for a failed program: the setting to change if its sandbox may be the cause.
+//! Hints for failed programs: the setting to change if the sandbox may be the cause.
 //!
-//! The kernel does not report what it denied, so the program's own words are the evidence. A failure that shows none of the
-//! usual symptoms gets no advice. Advice is fixed text, so it cannot repeat a secret.
+//! The kernel does not report what it denied, so hints are based on the program's output. A failure without a known
+//! symptom gets no hint. Hints are fixed text, so they cannot leak a secret.
 
 use std::io;
 
@@ -16,10 +16,10 @@ const ERRORS_BYTES_MAX: usize = 16 * 1024;
 /// The number of bytes of the last output line that are searched, since some programs print their error there.
 const LINE_BYTES_MAX: usize = 512;
 
-/// The exit code of a shell that found a command and may not run it.
+/// The exit code of a shell that found a command but could not execute it.
 const NOT_EXECUTABLE: i32 = 126;
 
-/// Words in the name of an exceeded limit, with the advice for it. The first match applies.
+/// Keywords in the description of an exceeded limit, each with its hint. The first match applies.
 const LIMITS: [(&str, &str); 5] = [
     (
         "container",
@@ -46,7 +46,7 @@ const ATTRIBUTES: &[&str] = &["chmod", "chown", "utime", "setting times"];
 
 const OWN_PROCESS: &[&str] = &["/proc/", "uv_resident_set_memory"];
 
-/// Shared semaphores of Python and the network interfaces of Node, which no setting allows.
+/// Symptoms of Python's shared semaphores and Node's list of network interfaces, which no setting allows.
 const UNAVAILABLE: &[&str] = &["_multiprocessing.SemLock(", "uv_interface_addresses"];
 
 const OFFLINE: &[&str] = &[
@@ -114,11 +114,10 @@ const OTHERS: [(&[&str], &str); 5] = [
     ),
 ];
 
-/// Collects a program's last words and explains its failure.
+/// Collects the end of a program's output and explains its failure.
 pub(crate) struct Advisor {
     network: Network,
     holds: Holds,
-    /// A defect of the program's script.
     flaw: Option<String>,
     /// Whether the program or its workspace is on a `noexec` mount.
     pub(crate) is_noexec: bool,
@@ -127,7 +126,6 @@ pub(crate) struct Advisor {
 }
 
 impl Advisor {
-    /// Creates the advisor of a program on a machine that enforces `holds`.
     pub(crate) const fn new(network: Network, holds: Holds, flaw: Option<String>) -> Self {
         Self {
             network,
@@ -139,14 +137,13 @@ impl Advisor {
         }
     }
 
-    /// Records error output.
     pub(crate) fn note_errors(&mut self, bytes: &[u8]) {
         self.errors.extend_from_slice(bytes);
         self.errors
             .drain(..self.errors.len().saturating_sub(ERRORS_BYTES_MAX));
     }
 
-    /// Records a line of standard output.
+    /// Records the latest line of standard output.
     pub(crate) fn note_line(&mut self, line: &[u8]) {
         line[..line.len().min(LINE_BYTES_MAX)].clone_into(&mut self.last_line);
     }
@@ -165,7 +162,7 @@ impl Advisor {
         io::Error::other(format!("{error}; {advice}"))
     }
 
-    /// Returns the advice for a program that has ended.
+    /// Returns the hint for a program that has exited.
     pub(crate) fn of_exit(&self, exit: &Exit) -> Option<String> {
         if let Some(excess) = &exit.excess {
             let limit = LIMITS.iter().find(|(word, _)| excess.contains(word));
@@ -183,7 +180,7 @@ impl Advisor {
         }
     }
 
-    /// Returns the advice for a failure with this message, in addition to the error output.
+    /// Returns the hint for a failure, based on `message` and the error output.
     pub(crate) fn of_failure(&self, message: &str) -> Option<String> {
         let text = format!("{}\n{message}\n", String::from_utf8_lossy(&self.errors));
         self.flaw

@@ -5,7 +5,7 @@ use std::path::Path;
 /// The variable from which every JVM takes options.
 pub(crate) const OPTIONS: &str = "JAVA_TOOL_OPTIONS";
 
-/// Returns the value of [`OPTIONS`]. Options among the `given` variables come last, so they take precedence.
+/// Returns the value for [`OPTIONS`]. Any options in the `given` variables come last, so they take precedence.
 pub(crate) fn options(scratch: &Path, given: &[(String, String)]) -> String {
     // Java has quotes like a shell's, but no escapes.
     let scratch = scratch.to_string_lossy().replace('"', r#""'"'""#);
@@ -14,7 +14,7 @@ pub(crate) fn options(scratch: &Path, given: &[(String, String)]) -> String {
     format!("-Djava.io.tmpdir=\"{scratch}\" -Duser.home=\"{scratch}\" {own}")
 }
 
-/// Removes the line in which Java announces those options from error output.
+/// Removes the JVM's `Picked up JAVA_TOOL_OPTIONS` line from error output.
 pub(crate) fn without_notice(errors: &str) -> String {
     let notice = format!("Picked up {OPTIONS}:");
     let lines = errors.split_inclusive('\n');

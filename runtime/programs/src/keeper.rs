@@ -1,10 +1,11 @@
-//! Keeper: a shell that kills what is left of programs when this process dies without a word.
+//! The reaper: a shell that kills the remaining programs if this process dies abruptly.
 //!
-//! It waits for the end of its input, which the operating system sees to whatever ended this process, and then kills
-//! the process groups that a file without a name lists as alive. The file costs one write for a program that begins and
-//! one for its end, and wakes no process. Where the operating system shows what processes there are, it also finds
-//! those that have left their group: by their parents, and by their [mark](MARK), which those carry that had just
-//! begun. The choice rejected was a signal on the parent's death: it reaches no grandchild, and needs unsafe code.
+//! It waits for its input to close, which happens however this process ends, and then kills the process groups listed
+//! in an unlinked file. Maintaining the file takes one write when a program starts and one when it ends, and wakes no
+//! process. If `/proc` is available, the reaper also finds processes that have left their group: by their parents, and
+//! by the [`MARK`] variable, which even newly started ones have.
+//!
+//! A parent-death signal is not used, because it does not reach grandchildren and needs unsafe code.
 
 use std::fs::File;
 use std::io;
@@ -16,12 +17,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// The variable that every process inherits from the program that was started here.
+/// The environment variable that marks a program and all its descendants.
 pub(crate) const MARK: &str = "ANTHILL_KEEPER";
 
-/// Signals that reach a whole terminal must not end it before its work is done. The list is its output, which it reads.
-/// It finds all descendants before it kills any process, because the children of a dead process get another parent.
-/// It looks for the mark several times, because a marked process may be starting others at this moment.
+/// The reaper's shell script.
+///
+/// It ignores terminal signals so that it can finish its work, and reads the list of groups from its standard output.
+/// It finds all descendants before killing any, because orphans are reparented. It searches for the mark several times,
+/// because a marked process may be spawning others.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 read -r nothing
@@ -59,22 +62,22 @@ for round in 1 2 3 4 5; do
 done
 "#;
 
-/// Bytes of one line of the list: a number or spaces, and the end of the line.
+/// The fixed length of a line in the list: a group ID or spaces, and a newline.
 const LINE_BYTES: usize = 12;
 
-/// Knows which process groups live.
+/// Tracks the live process groups and runs the reaper shell.
 pub(crate) struct Keeper {
-    /// Where the list is kept.
+    /// The directory in which the list file is created.
     folder: PathBuf,
     kept: Mutex<Kept>,
 }
 
 #[derive(Default)]
 struct Kept {
-    /// The groups that live, each in its line.
+    /// The live groups, indexed by their line in the list.
     live: Vec<Option<Pid>>,
     shell: Option<Shell>,
-    /// How the marks of all programs begin, whatever becomes of the shell.
+    /// The prefix of all programs' marks. It stays the same if the shell is restarted.
     mark: Option<String>,
 }
 
@@ -84,7 +87,7 @@ struct Shell {
 }
 
 impl Keeper {
-    /// A keeper that keeps its list in this folder, which exists when the first program starts.
+    /// Creates a reaper. `folder` must exist by the time the first program starts.
     pub(crate) fn new(folder: PathBuf) -> Self {
         Self {
             folder,
@@ -92,10 +95,11 @@ impl Keeper {
         }
     }
 
-    /// Starts the shell unless it runs, before a program begins, and answers with how the value of its mark must begin.
+    /// Starts the shell unless it is running, and returns the prefix for program marks. Call it before starting a
+    /// program.
     pub(crate) fn watch(&self) -> io::Result<String> {
         let mut kept = self.lock();
-        // It may have been ended from outside.
+        // The shell may have been killed externally.
         let is_there = |shell: &mut Shell| matches!(shell.process.try_wait(), Ok(None));
         if let (true, Some(mark)) = (kept.shell.as_mut().is_some_and(is_there), &kept.mark) {
             return Ok(mark.clone());
@@ -111,13 +115,14 @@ impl Keeper {
         Ok(mark)
     }
 
-    /// The shell that watches. It runs as this process does, so that no program may reach it.
+    /// Returns the shell's process ID. The shell runs outside the sandbox like this process, so no program may signal
+    /// it.
     pub(crate) fn shell(&self) -> Option<Pid> {
         let kept = self.lock();
         kept.shell.as_ref().map(|shell| Pid::from_child(&shell.process))
     }
 
-    /// Takes a process group into its care.
+    /// Adds a process group to the list.
     pub(crate) fn take(&self, group: Pid) -> io::Result<()> {
         let mut kept = self.lock();
         let free = kept.live.iter().position(Option::is_none);
@@ -129,14 +134,14 @@ impl Keeper {
         kept.write(line)
     }
 
-    /// Kills what is left of a process group, and forgets it.
+    /// Kills the remaining processes of a group and removes it from the list.
     pub(crate) fn end(&self, group: Pid) {
-        // No process is left where this fails, and that is what is wanted.
+        // This fails only if no process is left.
         let _ = kill_process_group(group, Signal::KILL);
         let mut kept = self.lock();
         if let Some(line) = kept.live.iter().position(|known| *known == Some(group)) {
             kept.live[line] = None;
-            // Without a list the next program begins another one.
+            // If there is no list, the next program creates one.
             let _ = kept.write(line);
         }
     }
@@ -175,12 +180,12 @@ impl Shell {
 impl Drop for Shell {
     fn drop(&mut self) {
         drop(self.process.stdin.take());
-        // It has nothing left to do, and its exit code would be taken nowhere else.
+        // The shell has nothing left to do, and nothing else would reap it.
         let _ = self.process.wait();
     }
 }
 
-/// A value that no other keeper on this machine has: its list is there as long as it is.
+/// Returns a mark prefix that is unique on this machine for as long as `list` exists.
 fn mark_of(list: &File) -> io::Result<String> {
     let about = list.metadata()?;
     Ok(format!("{}-{}-{}.", std::process::id(), about.dev(), about.ino()))

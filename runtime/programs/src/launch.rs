@@ -23,12 +23,12 @@ use crate::spawn::Spawned;
 use crate::traces::{Duty, Insider, Traces};
 use crate::{Host, PRIVATE, is_noexec, java, not_started, secrets};
 
-/// Where a program works.
+/// The workspace in which a program runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Site<'a> {
-    /// It has no workspace.
+    /// No workspace.
     Bundle,
-    /// A copy of a workspace, at that directory's own path.
+    /// A copy of a workspace, accessed at the copy's real path.
     Copy(&'a Path),
     View(&'a View),
 }
@@ -50,7 +50,7 @@ impl Host {
         })?;
         let marks = self.keeper.watch().map_err(refused)?;
         let scratch = self.scratches.make().map_err(refused)?;
-        // No other program has a folder of this name.
+        // The scratch directory's name makes the mark unique.
         let mark = format!("{marks}{}", scratch.name());
         let path = self.executable(name, &folder);
         let operand = program.argv.iter().skip(1).find_map(|word| files.files.get(word));
@@ -118,7 +118,7 @@ impl Host {
         Ok(Box::new(running.map_err(refused)?))
     }
 
-    /// Starts a command from a thread that is confined like it.
+    /// Spawns a command from a thread that is under the same restrictions.
     fn spawn_confined(
         &self,
         mut command: Command,
@@ -141,7 +141,7 @@ impl Host {
     }
 }
 
-/// Points a command at its proxy if it has a host list, and returns that list.
+/// Points a command at the proxy if it has a host list, and returns that list.
 fn announce_proxy<'a>(command: &mut Command, network: &'a Network, site: Site<'_>) -> &'a [String] {
     let hosts = match network {
         Network::Hosts(hosts) if !hosts.is_empty() => hosts,
@@ -152,7 +152,7 @@ fn announce_proxy<'a>(command: &mut Command, network: &'a Network, site: Site<'_
         proxy::announce_endpoint(command);
     }
     if matches!(site, Site::View(_)) {
-        // A project's tests connect to their own servers.
+        // A project's tests connect to their own local servers.
         let mut own = vec!["localhost", "127.0.0.1", "::1"];
         own.retain(|name| !hosts.iter().any(|host| host.contains(name)));
         command.envs(["NO_PROXY", "no_proxy"].map(|name| (name, own.join(","))));

@@ -1,7 +1,7 @@
 //! Sandboxed processes for the programs of roles, checks and tools.
 //!
-//! Each runs in its own process group, which is killed when its handle is dropped, or by the [keeper](keeper) if this process dies. On
-//! Linux, processes that have left the group are found by their [traces](traces).
+//! Each runs in its own process group, which is killed when its handle is dropped, or by the [`keeper`] if this process
+//! dies. On Linux, processes that have left the group are found by their [`traces`].
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
@@ -57,47 +57,48 @@ pub use memory::{guard_memory, memory_limit_mib};
 pub use mounts::is_noexec;
 pub use sandbox::{check_host_lists, check_views, holds, launch_if_requested};
 
-/// Variables that every program is given, beside those that name its scratch folder.
+/// Environment variables that every program inherits.
 const USUAL_VARIABLES: [&str; 3] = ["PATH", "LANG", "LC_ALL"];
 
-/// Variables that name the folder in which a program may write.
+/// Environment variables that are set to the program's scratch directory.
 const SCRATCH_VARIABLES: [&str; 2] = ["TMPDIR", "HOME"];
 
-/// The system configuration of git. It can contain credentials, and git fails if it exists and cannot be read.
+/// Git's system configuration. It may contain credentials, and git fails if it exists but is unreadable.
 const GIT_CONFIG: &str = "/etc/gitconfig";
 
-/// Turns off the maintenance that git starts after a commit. It would print an error, because it may not detach.
+/// Disables the maintenance that git starts after a commit, which would print an error because it cannot detach in the
+/// sandbox.
 const GIT_SETTINGS: (&str, &str) = ("GIT_CONFIG_PARAMETERS", "'maintenance.auto=false'");
 
-/// The directory in a view's state that has its home and temporary directories.
+/// The subdirectory of a view's state that contains its home and temporary directories.
 const PRIVATE: &str = "private";
 
-/// Most bytes of a file that holds a secret.
+/// Maximum size of a secret file.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
 /// Starts programs on this machine.
 pub struct Host {
-    /// What none of them reads, except for its own files there.
+    /// The directory in which programs can read only their own files.
     hidden: PathBuf,
-    /// Where the files of bundles are laid out.
     folders: Folders,
     environment: BTreeMap<String, OsString>,
-    /// What the names in host lists may lead to.
+    /// The rules for connections to the hosts in a program's `may.network`.
     network: NetworkRules,
     keeper: Arc<Keeper>,
     warden: Arc<Warden>,
     scratches: Arc<Scratches>,
-    /// The directories of workspaces. The data directory is often inside the project, where build tools that search upwards would
-    /// find the original's files and fail to read them.
+    /// Workspace directories. They are outside the data directory, which is often inside the project: build tools that
+    /// search upwards would find the project's original files and fail to read them.
     checkouts: Arc<Scratches>,
-    /// What programs are held to; made with the first one.
+    /// Created when the first program starts.
     sandbox: OnceLock<Sandbox>,
-    /// Where programs were found in the search path.
+    /// Cached results of `PATH` lookups.
     found: Mutex<HashMap<String, PathBuf>>,
 }
 
 impl Host {
-    /// A host that lays out files below this folder, and has these variables to give.
+    /// Creates a host that stores bundle files under `folder` and takes programs' environment variables from
+    /// `environment`.
     pub fn new(folder: PathBuf, environment: BTreeMap<String, OsString>) -> Self {
         let temporary = environment
             .get("TMPDIR")
@@ -118,42 +119,43 @@ impl Host {
         }
     }
 
-    /// The same host, whose programs read nothing of this data directory but their own files, also where it lies in a folder
-    /// that is open to all programs, such as `/opt`.
+    /// Hides `data_dir` from programs, except for their own files. This applies even if it is inside a directory that
+    /// all programs can read, such as `/opt`.
     #[must_use]
     pub fn hiding(mut self, data_dir: PathBuf) -> Self {
         self.hidden = data_dir;
         self
     }
 
-    /// The same host, whose programs reach their listed hosts under these rules.
+    /// Sets the rules for connections to the hosts in a program's `may.network`.
     #[must_use]
     pub fn with_network(mut self, network: NetworkRules) -> Self {
         self.network = network;
         self
     }
 
-    /// The folders with files of bundles that no program has used since the last removal: how many they are, and their bytes. Blocks
-    /// on the disk.
+    /// Returns the number and total size in bytes of the bundle directories that no program has used since the last
+    /// removal. Blocks on disk I/O.
     pub fn unused(&self) -> io::Result<(u64, u64)> {
         self.folders.sweep(true)
     }
 
-    /// Removes these folders, and answers the same. A program that needs one later finds it laid out anew.
+    /// Removes the directories that [`Self::unused`] counts, and returns their number and size. They are recreated on
+    /// demand.
     pub fn remove_unused(&self) -> io::Result<(u64, u64)> {
         self.folders.sweep(false)
     }
 
-    /// Whether there is a program of this name or path.
+    /// Whether `name` is an absolute path to a file or the name of an executable in `path`.
     pub fn has(name: &str, path: Option<&OsString>) -> bool {
         if name.contains('/') {
-            // Another one would be looked for in the bundle's folder, where it is not.
+            // A relative path would be resolved in the bundle's directory and not here.
             return Path::new(name).is_absolute() && Path::new(name).is_file();
         }
         found(name, path).is_some()
     }
 
-    /// The program of this name in the search path; the name where there is none.
+    /// Looks up `name` in `PATH`, with caching. Returns `name` itself if it is not found.
     fn found(&self, name: &str) -> PathBuf {
         let mut known = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(path) = known.get(name).filter(|path| is_program(path)) {
@@ -166,7 +168,7 @@ impl Host {
         path
     }
 
-    /// What a program is given beside the usual variables, by their names.
+    /// Returns the variables that the program requests with `env` and `secrets`.
     fn given(&self, program: &Program) -> Result<Vec<(String, String)>, String> {
         let given = program.env.iter().filter_map(|name| {
             let value = self.environment.get(name)?.to_string_lossy().into_owned();
@@ -194,7 +196,7 @@ impl Host {
 
     /// Returns the file that a program runs: a path is relative to its bundle's directory, and a name is searched in `PATH`.
     fn executable(&self, name: &str, folder: &Path) -> PathBuf {
-        // A process that searched by itself would have to be forked, which takes ten times as long beside a large runtime.
+        // Letting the child search `PATH` would require a fork, which is ten times slower for a large parent process.
         if name.contains('/') {
             folder.join(name)
         } else {
@@ -210,7 +212,7 @@ impl Host {
         let given = USUAL_VARIABLES
             .into_iter()
             .filter_map(|name| Some((name, self.environment.get(name)?)));
-        // The shims of asdf look for their programs below `HOME`, which is another folder here.
+        // asdf's shims look for their programs under `HOME`, which is replaced here.
         let versions = self.environment.get("PATH").and_then(asdf);
         let mut command = Command::new(path);
         if !name.contains('/') {
@@ -254,7 +256,7 @@ impl Programs for Host {
 impl WorkspacePrograms for Host {
     fn directory(&self) -> Result<WorkDirectory, AgentFailure> {
         self.checkouts.clear();
-        // A container may have no writable directory but its data.
+        // In a container, the data directory may be the only writable one.
         let made = self.folders.lay_out(&ProgramFiles::default());
         let made = made.and_then(|_| self.checkouts.make().or_else(|_| self.scratches.make()));
         Ok(Box::new(made.map_err(|error| not_started("a command", &error))?))
@@ -300,7 +302,7 @@ fn not_started(what: &str, error: &io::Error) -> AgentFailure {
             ReasonCode::ProgramFailed
         },
         detail: format!("{what} cannot be started: {error}"),
-        // Every other task of the role would meet the same.
+        // Every other task of the role would fail in the same way.
         concerns_job: true,
     }
 }
@@ -334,8 +336,10 @@ impl Vault for Host {
     }
 }
 
-/// The variables of a program whose values are taken out of what it says: its `secrets`, and of `env` only those whose
-/// names say that they hold one. The others are mostly settings, and a value such as `true` stands in every other line.
+/// Returns the variables to redact from a program's output: its `secrets`, and any `env` variables that look like
+/// secrets.
+///
+/// Other variables are mostly settings, and redacting a value such as `true` would garble the output.
 fn secrets<'a>(
     program: &'a Program,
     given: &'a [(String, String)],
@@ -346,10 +350,10 @@ fn secrets<'a>(
         .map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
-/// What a file holds, without a line end behind it. A bundle names the file, so it may be a pipe or a device, which would
-/// never end.
+/// Reads a secret from a regular file, without trailing newlines. The bundle chooses the path, so it might be a pipe or
+/// a device that never ends.
 fn secret_in(path: &Path) -> Option<String> {
-    // To open a pipe would wait for its writer.
+    // Opening a pipe would block until it has a writer.
     fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
     let file = fs::File::open(path).ok()?;
     let mut text = String::new();
@@ -357,16 +361,16 @@ fn secret_in(path: &Path) -> Option<String> {
     (text.len() as u64 <= SECRET_BYTES_MAX).then(|| text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// The program of this name in the folders of a search path.
+/// Returns the first executable called `name` in the search path.
 fn found(name: &str, path: Option<&OsString>) -> Option<PathBuf> {
     let folders = path.map(std::env::split_paths).into_iter().flatten();
-    // The program starts elsewhere, so a folder that is named from here says nothing.
+    // Skip relative entries, because the program has a different working directory.
     let folders = folders.into_iter().filter(|folder| folder.is_absolute());
     let mut files = folders.map(|folder| folder.join(name));
     files.find(|file| is_program(file))
 }
 
-/// Where asdf keeps the programs that its shims in this search path stand for.
+/// Returns asdf's data directory if its shims are in the search path.
 fn asdf(path: &OsString) -> Option<PathBuf> {
     let mut folders = std::env::split_paths(path);
     let shims = folders.find(|folder| folder.ends_with(".asdf/shims"))?;

@@ -1,8 +1,9 @@
-//! Keeps all child processes together within the memory limit of the container or service.
+//! Keeps the total memory of all child processes within the limit of the container or service.
 //!
-//! At a cgroup's limit, Kubernetes kills every process of the container, and the job that caused it then fails over to the next
-//! node. So a thread kills the largest child first. It sees every child, including MCP servers and document readers. A cgroup
-//! for the children would be exact, but a container may not create one.
+//! At a cgroup's limit, Kubernetes kills every process of the container, and the job that caused it then fails over to
+//! the next node. To prevent that, a thread kills the largest child first. It sees every child, including MCP servers
+//! and document readers. A separate cgroup for the children would be exact, but containers are not always allowed to
+//! create one.
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -16,25 +17,25 @@ use crate::warden::{Process, families, ids, processes, reasons, resident_bytes};
 
 const MIB: u64 = 1024 * 1024;
 
-/// The share of the limit that stays free, as a divisor.
+/// The fraction of the limit that is kept free, as a divisor.
 const RESERVE: u64 = 8;
 
-/// The share of the limit, as a divisor, below which the children are not the cause of a shortage.
+/// The fraction of the limit, as a divisor, below which the children are not blamed for a shortage.
 const NEGLIGIBLE: u64 = 16;
 
-/// The fastest growth that is expected. The next check comes before it could use up the free memory.
+/// The fastest expected memory growth. Checks are scheduled before growth at this rate could use up the free memory.
 const GROWTH_BYTES_PER_MS: u64 = 8 * MIB;
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The pause while memory is short and no child is the cause.
+/// The pause between checks while memory is low but the children are not the cause.
 const PAUSE_WITHOUT_CAUSE: Duration = Duration::from_millis(100);
 
-/// Version 1 shows a number above this for no limit.
+/// Cgroup v1 reports a number above this if there is no limit.
 const UNLIMITED: u64 = 1 << 60;
 
-/// The entries of `memory.stat` that the kernel cannot reclaim: those of version 2, then those of version 1.
+/// The entries of `memory.stat` that the kernel cannot reclaim, for cgroup v2 and then v1.
 const UNRECLAIMABLE: [&str; 7] = [
     "anon",
     "shmem",
@@ -53,13 +54,14 @@ struct Cgroup {
 }
 
 impl Cgroup {
-    /// Returns the cgroup whose limit binds this process.
+    /// Returns the cgroup whose memory limit applies to this process.
     fn own() -> Option<Self> {
         let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
         Self::tightest(Path::new("/sys/fs/cgroup"), &memberships)
     }
 
-    /// Returns the cgroup with the lowest limit among a process's own and its ancestors. A container may see only the root.
+    /// Returns the cgroup with the lowest limit among a process's cgroup and its ancestors. A container may see only
+    /// the root.
     fn tightest(mount: &Path, memberships: &str) -> Option<Self> {
         let path_for = |controller: &str| {
             memberships.lines().find_map(|line| {
@@ -84,12 +86,12 @@ impl Cgroup {
         limited.min_by_key(|cgroup| cgroup.limit_bytes)
     }
 
-    /// Returns the bytes that can still be used before the reserve. The page cache counts as free.
+    /// Returns the bytes available before the reserve is reached. The page cache counts as free.
     fn free_bytes(&self) -> u64 {
         let statistics = fs::read_to_string(self.directory.join("memory.stat")).unwrap_or_default();
         let entries = statistics.lines().filter_map(|line| line.split_once(' '));
         let counted = entries.filter(|(name, _)| UNRECLAIMABLE.contains(name));
-        // Version 1 lists its own `shmem` beside the total that includes it.
+        // Cgroup v1 lists `shmem` as well as `total_shmem`, which includes it.
         let is_version_1 = statistics.contains("total_rss ");
         let counted = counted.filter(|(name, _)| name.starts_with("total_") == is_version_1);
         let used: u64 = counted.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
@@ -102,8 +104,9 @@ pub fn memory_limit_mib() -> Option<u64> {
     Cgroup::own().map(|cgroup| cgroup.limit_bytes / MIB)
 }
 
-/// Kills the largest child of this process whenever its container or service is about to run out of memory. Does nothing without a
-/// limit. Any child may be killed, so only the owner of the process should call this.
+/// Starts a thread that kills the largest child of this process whenever its container or service is about to run out
+/// of memory. Does nothing without a limit. Any child may be killed, so only the application that owns the process
+/// should call this.
 pub fn guard_memory() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
@@ -163,7 +166,8 @@ fn relieve(limit_bytes: u64) -> Duration {
     PAUSE_MIN
 }
 
-/// Waits briefly for killed processes to exit. They count until then, and the next largest child would be killed in their place.
+/// Waits briefly for killed processes to exit. Their memory counts until then, which would get the next largest child
+/// killed too.
 fn wait_for_exit(killed: &[Pid]) {
     for _ in 0..PAUSE_MAX.as_millis() / PAUSE_MIN.as_millis() {
         let mut living = processes();

@@ -1,4 +1,4 @@
-//! Detects mounts that forbid running files.
+//! Detection of `noexec` mounts.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ pub fn is_noexec(path: &Path) -> bool {
     mount.is_some_and(|mount| mount.f_flag.contains(StatVfsMountFlags::NOEXEC))
 }
 
-/// Returns `false`, because only Linux reports this option of a mount.
+/// Returns `false`, because only Linux reports this mount option.
 #[cfg(not(target_os = "linux"))]
 pub const fn is_noexec(_: &Path) -> bool {
     false

@@ -1,8 +1,8 @@
-//! Lays out the files of a bundle where its programs can be started.
+//! Writes a bundle's files to a directory in which its programs can run.
 //!
-//! The folder is named after what it holds, so one that is there serves every job of the bundle. It is a copy of what the
-//! journal keeps and can be deleted whenever no program runs there: the next one finds it laid out anew. So what goes is decided
-//! by use. The way rejected was to ask which bundles jobs and names still mean, which takes a walk over all of them.
+//! The directory is content-addressed, so all jobs of a bundle share it. It is a copy of journaled data, so it can be
+//! deleted whenever no program runs in it and is recreated on demand. Cleanup is therefore based on use. It is not
+//! based on the bundles that jobs and names still reference, because that would require scanning all of them.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -14,18 +14,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::ports::program::ProgramFiles;
 
-/// The folders of bundles.
+/// The directories that hold bundle files.
 pub(crate) struct Folders {
     root: PathBuf,
-    /// Those in which a program was started since the last removal.
+    /// The directories in which a program was started since the last removal.
     used: Mutex<HashMap<PathBuf, FolderHold>>,
 }
 
-/// Keeps a folder as long as a program that runs there holds it as well.
+/// Protects a bundle directory from removal while a running program holds a clone.
 pub(crate) type FolderHold = Arc<()>;
 
 impl Folders {
-    /// Folders below this one, which exists when the first is laid out.
     pub(crate) fn new(root: PathBuf) -> Self {
         Self {
             root,
@@ -33,17 +32,17 @@ impl Folders {
         }
     }
 
-    /// The folder with these files, for a program that is about to start.
+    /// Returns the directory with `files`, creating or repairing it, for a program that is about to start.
     pub(crate) fn lay_out(&self, files: &ProgramFiles) -> io::Result<(PathBuf, FolderHold)> {
-        // One at a time lays files out: others of the same bundle start at the same moment.
+        // Hold the lock while writing, because other programs of the bundle may start at the same time.
         let mut used = self.used();
         let folder = placed(&self.root, files)?;
         let hold = Arc::clone(used.entry(folder.clone()).or_default());
         Ok((folder, hold))
     }
 
-    /// Removes the folders that were not used since this has last removed any, or only counts them. Answers how many they are, and
-    /// the bytes of their files.
+    /// Removes the directories that were not used since the last removal, or only counts them if `dry_run` is set.
+    /// Returns their number and total size in bytes.
     pub(crate) fn sweep(&self, dry_run: bool) -> io::Result<(u64, u64)> {
         let entries = match fs::read_dir(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((0, 0)),
@@ -53,14 +52,14 @@ impl Folders {
         let mut bytes = 0;
         for entry in entries {
             let folder = entry?.path();
-            // Taken anew for each, so that programs can start in between.
+            // Lock once per directory, so that programs can start in between.
             let used = self.used();
             if used.contains_key(&folder) || !is_of_bundle(&folder) {
                 continue;
             }
             let of_folder = bytes_below(&folder);
             if !dry_run && let Err(error) = fs::remove_dir_all(&folder) {
-                // One that a person has to see to keeps no other one.
+                // A directory that needs manual cleanup must not block the removal of others.
                 tracing::warn!(folder = %folder.display(), %error, "failed to remove a bundle's files");
                 continue;
             }
@@ -78,13 +77,14 @@ impl Folders {
     }
 }
 
-/// Whether files of a bundle lie in a folder; a killed process leaves one that is not whole, with a dot before its name.
+/// Whether `folder` is a bundle directory, including an incomplete one with a leading dot that a killed process left
+/// behind.
 fn is_of_bundle(folder: &Path) -> bool {
     let name = folder.file_name().and_then(OsStr::to_str).unwrap_or_default();
     name.trim_start_matches('.').starts_with("b3-") && folder.is_dir()
 }
 
-/// Bytes of all files below a folder.
+/// Returns the total size of all files under `folder`.
 fn bytes_below(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
@@ -95,12 +95,12 @@ fn bytes_below(folder: &Path) -> u64 {
     bytes.sum()
 }
 
-/// The folder with these files below `root`; written where it is not there, and mended where it is not as it should be.
+/// Returns the directory with `files` under `root`, creating it if it is missing and repairing it if it differs.
 pub(crate) fn placed(root: &Path, files: &ProgramFiles) -> io::Result<PathBuf> {
     let name = files.address.to_string().replace(':', "-");
     let folder = root.join(&name);
     if !folder.is_dir() {
-        // A process that is killed here leaves a folder that is never taken for a whole one.
+        // Use a temporary name, so that a crash cannot leave a directory that looks complete.
         let unfinished = root.join(format!(".{name}-{}", std::process::id()));
         let _ = fs::remove_dir_all(&unfinished);
         fs::create_dir_all(&unfinished)?;
@@ -110,7 +110,7 @@ pub(crate) fn placed(root: &Path, files: &ProgramFiles) -> io::Result<PathBuf> {
         if placed.is_err() {
             let _ = fs::remove_dir_all(&unfinished);
         }
-        // Another process may have been faster.
+        // Another process may have created it first.
         if !folder.is_dir() {
             placed?;
         }
@@ -119,8 +119,8 @@ pub(crate) fn placed(root: &Path, files: &ProgramFiles) -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Writes each file anew that is not as it should be. Programs run in this folder, so nothing else in it may go away, and no
-/// file even for a moment.
+/// Rewrites each file that is missing or differs. Programs may be running in the directory, so files are replaced
+/// atomically and unrelated files are left alone.
 fn mend(folder: &Path, files: &ProgramFiles) -> io::Result<()> {
     for (path, blob) in &files.files {
         let path = folder.join(path);
@@ -135,10 +135,10 @@ fn mend(folder: &Path, files: &ProgramFiles) -> io::Result<()> {
         }
         fs::create_dir_all(parent)?;
         let unfinished = parent.join(format!(".unfinished-{}", std::process::id()));
-        // A process with this number may have been killed before.
+        // A killed process with the same ID may have left this file.
         let _ = fs::remove_file(&unfinished);
         fs::write(&unfinished, blob.bytes())?;
-        // A copy has the same mode. The sandbox keeps a program from writing to the original.
+        // Copies inherit this mode. The sandbox, not the mode, keeps programs from writing to the original.
         fs::set_permissions(&unfinished, Permissions::from_mode(0o700))?;
         if path.is_dir() {
             fs::remove_dir_all(&path)?;

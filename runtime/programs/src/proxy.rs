@@ -1,7 +1,7 @@
 //! The HTTP proxy through which one program reaches the hosts in its `may.network`.
 //!
-//! It tunnels `CONNECT` and forwards plain HTTP, and checks the [target] of every request. One future owns all of its sockets,
-//! so that dropping the [`Proxy`] closes them before it returns.
+//! It tunnels `CONNECT`, forwards plain HTTP, and checks the [target] of every request. One future owns all of its
+//! sockets, so that dropping the [`Proxy`] closes them synchronously.
 
 use std::convert::Infallible;
 use std::io;
@@ -41,20 +41,20 @@ mod target;
 /// The proxy's address in every program's network namespace. The port is below the ephemeral range.
 pub(crate) const ADDRESS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 31280);
 
-/// Most open connections of one program; more wait in the listener's backlog.
+/// Maximum number of open connections per program. Further ones wait in the listener's backlog.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Most bytes of the head of a request or response.
+/// Maximum size of a request or response head.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// The longest wait for a request's head, a connection, or the other half of a half-closed tunnel. The program's own time
-/// limit bounds the wait for a response.
+/// The timeout for reading a request head, for connecting, and for the other half of a half-closed tunnel. The wait for
+/// a response is limited only by the program's own timeout.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause after a failed `accept`, such as for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Headers that apply to one connection only. `transfer-encoding` is passed on, because the body is encoded again.
+/// Headers that apply to a single connection. `transfer-encoding` is forwarded, because the body is re-encoded.
 const HOP_BY_HOP: [&str; 6] = [
     "connection",
     "keep-alive",
@@ -69,7 +69,7 @@ type Reply = Response<EitherBody<Incoming, UnsyncBoxBody<Bytes, Infallible>>>;
 /// Work that continues after the head of a response: a tunnel, or the connection that delivers the body.
 type Transfer = BoxFuture<'static, ()>;
 
-/// What a program may reach.
+/// The destinations that a program may reach.
 struct Reach {
     hosts: Vec<String>,
     rules: NetworkRules,
@@ -162,7 +162,7 @@ async fn serve(listener: TcpListener, reach: Arc<Reach>) {
 }
 
 async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
-    // Without it, transfers are only slower.
+    // A failure only makes transfers slower.
     let _ = client.set_nodelay(true);
     let (tx, mut rx) = mpsc::channel::<Transfer>(1);
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
@@ -192,7 +192,7 @@ async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
             transfer.await;
         }
     };
-    // A broken connection concerns only its client.
+    // A broken connection affects only its client, so its error is ignored.
     future::join(connection.map(drop), transfers).await;
 }
 
@@ -223,7 +223,7 @@ async fn respond(
     Ok(response.map(EitherBody::Left))
 }
 
-/// Rewrites a request for its server. `Host` is replaced, so that it names the host that was checked.
+/// Rewrites a request for the origin server. `Host` is replaced, so that it names the host that was checked.
 fn for_origin(mut request: Request<Incoming>, url: &Url) -> Result<Request<Incoming>, hyper::http::Error> {
     let path = request.uri().path();
     *request.uri_mut() = match request.uri().query() {
@@ -288,13 +288,14 @@ async fn relay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     to.shutdown().await
 }
 
-/// Spares the server a reset after a complete exchange.
+/// Restores normal closing after a complete exchange, so that the server does not get a reset.
 fn close_gracefully(server: &TcpStream) {
-    // A reset does no harm by now.
+    // If this fails, the reset is harmless by now.
     let _ = set_socket_linger(server, None);
 }
 
-/// The message is also the reason phrase, because most clients discard the body of a failed `CONNECT`.
+/// Builds an error response. The message is also the reason phrase, because most clients discard the body of a failed
+/// `CONNECT`.
 fn refuse(Refusal { status, message }: Refusal) -> Reply {
     let mut response = Response::new(EitherBody::Right(
         Full::from(format!("anthill: {message}\n")).boxed_unsync(),

@@ -1,4 +1,4 @@
-//! One program that runs: what it is told, what it says, and how it ends.
+//! A running program: its input, output, resource limits and exit.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -28,100 +28,96 @@ use crate::scratch::Scratch;
 use crate::traces::Traces;
 use crate::warden::{Excess, Warden};
 
-/// Most bytes of one line, with its end.
+/// Maximum length of an output line, including the newline.
 pub(crate) const LINE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Most bytes of everything that a program says.
+/// Maximum total size of a program's output.
 pub(crate) const OUTPUT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Most bytes that are kept of the end of its error output.
+/// Maximum size of the retained tail of the error output.
 pub(crate) const COMPLAINT_BYTES_MAX: usize = 2 * 1024;
 
-/// Most bytes of lines that wait for others because a secret may stand in several of them. Behind as many, such a secret is
-/// known by its longer lines alone.
+/// Maximum size of the lines buffered to redact multi-line secrets. Beyond it the buffer is flushed, and a secret that
+/// spans the flush is recognized only by its longer lines.
 pub(crate) const HELD_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// How long a program that has closed its output may take to end.
+/// The time that a program has to exit after closing its output.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// How often it is looked whether a program that says nothing has ended.
+/// The interval for checking whether a silent program has exited.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// How long what a program has left behind may say nothing and hold its output open.
+/// The time for which an exited program's descendants may hold its output open without writing.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// Most files that a program may have open.
 pub(crate) const OPEN_FILES_MAX: u64 = 1024;
 
-/// What goes with a program.
+/// The resources and helpers that a running program owns.
 pub(crate) struct Belongings {
     pub(crate) keeper: Arc<Keeper>,
     pub(crate) warden: Arc<Warden>,
-    /// Knows what it was given and must not repeat.
+    /// Removes the program's secrets from its output.
     pub(crate) redactor: Redactor,
     pub(crate) advisor: Advisor,
-    /// Keeps the files of its bundle.
+    /// Protects the bundle directory from removal.
     pub(crate) folder: FolderHold,
     pub(crate) scratch: Scratch,
-    /// Further directories that count towards its limit on files.
+    /// Directories besides `scratch` that count towards the disk limit.
     pub(crate) workspace: Vec<PathBuf>,
     pub(crate) tasks: JoinSet<()>,
     pub(crate) traces: Traces,
-    /// Only for a program with a host list.
+    /// Set only for a program with a host list.
     pub(crate) proxy: Option<Proxy>,
 }
 
-/// A program that runs.
+/// A running program and its pipes.
 pub(crate) struct Running {
     group: Group,
     child: Child,
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
     errors: Option<ChildStderr>,
-    /// What it has not taken in yet.
     to_tell: Told,
-    /// The line that it is saying.
+    /// The incomplete current line of output.
     line: Vec<u8>,
-    /// Whole lines that wait for others.
+    /// Complete lines that are buffered for redaction.
     held: Vec<u8>,
-    /// Such lines without the secrets that stood in them.
+    /// Redacted lines that are ready to return.
     clean: VecDeque<Vec<u8>>,
-    /// Bytes of everything that it has said.
     said: u64,
     complaint: Vec<u8>,
-    /// Whether the beginning of that is gone.
+    /// Whether the start of the error output was discarded.
     is_complaint_cut: bool,
     redactor: Redactor,
     advisor: Advisor,
-    /// Recognizes a line that lacks only its line break.
+    /// Recognizes a line that is complete except for its newline.
     is_whole: fn(&[u8]) -> bool,
-    /// Whether it has ended; others may still hold its output.
+    /// Whether the program has exited. Its descendants may still hold its output open.
     has_ended: bool,
-    /// Whether they were ended because they said nothing more.
+    /// Whether those descendants were killed after [`SILENCE_MAX`] without output.
     is_cut: bool,
-    /// What it took too much of.
+    /// The limit for which the program was killed, if any.
     excess: Excess,
-    /// Most that it may write into a file, in MiB.
+    /// Maximum size of a file that the program may write.
     disk_mib: u32,
-    /// These go when the group has ended.
+    /// Dropped after `group`, together with the fields below.
     _folder: FolderHold,
     _tasks: JoinSet<()>,
     scratch: Scratch,
 }
 
-/// A process group, which ends with its owner.
+/// A process group that is killed on drop.
 struct Group {
     id: Pid,
     keeper: Arc<Keeper>,
     warden: Arc<Warden>,
     proxy: Option<Proxy>,
-    /// Whether its id may belong to another process by now.
+    /// Whether the group was killed, so that its ID may have been reused.
     is_over: bool,
 }
 
 impl Group {
-    /// Whether its first process has ended. This does not reap it: as long as nothing does, no other process gets its
-    /// id.
+    /// Whether the group leader has exited. It is not reaped, so its ID cannot be reused.
     fn has_lost_its_leader(&self) -> bool {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         !matches!(waitid(WaitId::Pid(self.id), options), Ok(None))
@@ -143,12 +139,12 @@ impl Drop for Group {
     }
 }
 
-/// What happens next.
+/// The result of waiting on a program's pipes.
 enum Event {
     Told(io::Result<usize>),
     Said(io::Result<usize>),
     Complained(io::Result<usize>),
-    /// Nothing for a while.
+    /// The idle timer expired.
     Silence,
 }
 
@@ -208,7 +204,7 @@ impl Running {
 
     async fn hear(&mut self) -> Heard {
         let mut buffer = [0; 4096];
-        // Only what is said on its output counts, and what it complains of does not.
+        // Only standard output resets this timer. Error output does not.
         let mut silence = Box::pin(tokio::time::sleep(self.patience()));
         loop {
             if let Some(heard) = self.next_line() {
@@ -219,7 +215,7 @@ impl Running {
             }
             match self.next_event(&mut buffer, silence.as_mut()).await {
                 Event::Told(Ok(bytes)) => drop(self.to_tell.bytes.drain(..bytes)),
-                // It does not want to hear more, which is its own affair.
+                // The program closed its input, which is not an error.
                 Event::Told(Err(_)) => self.input = None,
                 Event::Said(Ok(0) | Err(_)) => return self.farewell().await,
                 Event::Silence if self.has_ended => {
@@ -238,12 +234,12 @@ impl Running {
         }
     }
 
-    /// How long it may say nothing until something is done about it.
+    /// Returns how long to wait for output before checking on the program.
     const fn patience(&self) -> Duration {
         if self.has_ended { SILENCE_MAX } else { LOOK }
     }
 
-    /// The next whole line of what has been read; nothing where more must be.
+    /// Returns the next complete line, or `None` if more output must be read first.
     fn next_line(&mut self) -> Option<Heard> {
         loop {
             if let Some(line) = self.clean.pop_front() {
@@ -277,12 +273,13 @@ impl Running {
         }
     }
 
-    /// Whether its lines wait for its end. A program that is told nothing more waits for no answer to any of them.
+    /// Whether lines are buffered until the program exits, to redact secrets across lines. This is safe once its input
+    /// is complete, because it then expects no replies.
     const fn holds_lines(&self) -> bool {
         self.to_tell.is_last && self.redactor.longest() > 0
     }
 
-    /// Has the lines heard that were held.
+    /// Redacts the buffered lines and queues them to be returned.
     fn let_go(&mut self) {
         let held = std::mem::take(&mut self.held);
         let clean = self.redactor.bytes(&held);
@@ -290,7 +287,7 @@ impl Running {
         self.clean = lines.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     }
 
-    /// What it has said, without the secrets that it was given.
+    /// Takes the current line, with secrets redacted.
     fn said_line(&mut self) -> Heard {
         let line = std::mem::take(&mut self.line);
         Heard::Line(match self.redactor.bytes(&line) {
@@ -326,7 +323,7 @@ impl Running {
         }
     }
 
-    /// The last words of a program whose output has ended.
+    /// Returns the next remaining line after the output has closed, or the exit if none is left.
     async fn farewell(&mut self) -> Heard {
         if self.holds_lines() {
             self.held.append(&mut self.line);
@@ -347,12 +344,13 @@ impl Running {
                     self.keep_complaint(&buffer[..bytes]);
                 }
             };
-            // Another process may hold it open, and go on writing.
+            // Another process may hold the pipe open and keep writing.
             let _ = tokio::time::timeout(FAREWELL, reading).await;
         }
         let ended = tokio::time::timeout(FAREWELL, self.child.wait()).await;
         self.group.end();
-        // Who closes its output and runs on has ended by no signal that was sent to it.
+        // A program that closed its output but kept running gets no status, so that the kill above is not reported as
+        // its signal.
         let status = ended.ok().and_then(Result::ok);
         let excess = self.excess.get().cloned();
         let excess = excess.or_else(|| self.too_large_a_file(status));
@@ -375,8 +373,8 @@ impl Running {
         Heard::Ended(Exit { hint, ..exit })
     }
 
-    /// Reports a file over the limit. The kernel kills a process for that, but [`limit`] is called just after the start, and
-    /// a fast program can write the file before.
+    /// Reports a file that exceeds the size limit. The kernel kills a process for that, but [`limit`] is called just
+    /// after the start, and a fast program can write the file first.
     fn too_large_a_file(&self, status: Option<ExitStatus>) -> Option<String> {
         let is_told = status.and_then(|status| status.signal()) == Some(Signal::XFSZ.as_raw());
         let bytes_max = u64::from(self.disk_mib) * 1024 * 1024;
@@ -393,11 +391,11 @@ impl Running {
         self.complaint.drain(..surplus);
     }
 
-    /// What it has complained of, without the secrets that it was given.
+    /// Returns the tail of the error output, with secrets redacted.
     fn told_complaint(&self) -> String {
         let mut text = String::from_utf8_lossy(&self.redactor.bytes(&self.complaint)).into_owned();
         if self.is_complaint_cut {
-            // The end of a secret whose beginning is gone would not be known for one.
+            // A secret whose start was discarded would not be recognized, so drop its possible remainder.
             let begin = text.ceil_char_boundary(self.redactor.longest().min(text.len()));
             text.drain(..begin);
         }
@@ -405,23 +403,24 @@ impl Running {
     }
 }
 
-/// Sets what the operating system itself holds each process to. What a program takes in all is the warden's affair.
+/// Sets the per-process resource limits. The watchdog enforces the limits on a program's total usage.
 #[cfg(target_os = "linux")]
 pub(crate) fn limit(program: Pid, may: &Permits) {
     use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
 
     const MIB: u64 = 1024 * 1024;
-    /// What a process may take before the warden has seen it, which then names the limit.
+    /// Headroom above the memory limit, so that the watchdog normally acts first and can report the limit.
     const UNWATCHED: u64 = 4096 * MIB;
     let limits = [
         (Resource::Core, 0),
-        // Where no warden looks. It comes a second later, because the warden also names the limit.
+        // A fallback for the watchdog. It triggers a second later, because the watchdog also reports which limit was
+        // exceeded.
         (Resource::Cpu, u64::from(may.cpu_seconds) + 1),
         (Resource::Nofile, OPEN_FILES_MAX),
-        // It counts everything that the user runs, which is at most all that there is.
+        // This limit counts all of the user's tasks, so add the machine's total as an upper bound.
         (Resource::Nproc, crate::warden::tasks() + u64::from(may.processes)),
         (Resource::Fsize, u64::from(may.disk_mib) * MIB),
-        // A process that grows faster than anyone looks must not take the machine with it.
+        // A process that grows faster than the watchdog polls must not take the machine down.
         (Resource::Data, u64::from(may.memory_mib) * MIB + UNWATCHED),
     ];
     for (resource, most) in limits {
@@ -432,10 +431,10 @@ pub(crate) fn limit(program: Pid, may: &Permits) {
             current: Some(most),
             maximum: Some(most),
         };
-        // One that has ended already needs none.
+        // A process that has already exited needs no limit.
         let _ = prlimit(Some(program), resource, limit);
     }
-    // If memory runs out all the same, the kernel kills the program instead of the daemon.
+    // If memory runs out anyway, the kernel kills the program instead of the daemon.
     let _ = std::fs::write(
         format!("/proc/{}/oom_score_adj", program.as_raw_nonzero()),
         "1000",
@@ -483,7 +482,7 @@ impl Process for Running {
 
     fn complaint(&mut self) -> String {
         let mut buffer = [0; 4096];
-        // As much as waits in the pipe; who goes on writing is not listened to for ever.
+        // Read what is waiting in the pipe, up to a limit in case the program keeps writing.
         for _ in 0..32 {
             let Some(errors) = &mut self.errors else { break };
             match errors.read(&mut buffer).now_or_never() {

@@ -1,12 +1,13 @@
-//! Holds programs to what they may do: files by Landlock, everything else by a filter of system calls.
+//! The Linux sandbox: Landlock restricts file access, and a seccomp filter restricts everything else.
 //!
-//! Both are put on a thread that starts the program. The program and all that it starts inherit them, and the runtime
-//! itself stays free. The thread has inherited the filter in the same way, from its [starter]. So no code runs between
-//! fork and exec, which would need unsafe code, and a fork that takes ten times as long beside a large runtime. The kernel
-//! enforces what it knows of; [`holds`] says what that is.
+//! Both are applied to a thread that then spawns the program. The program and its descendants inherit them, and the
+//! rest of the runtime is unaffected. The thread in turn inherits the filter from its [starter]. So no code runs
+//! between fork and exec, which would need unsafe code and a fork that is ten times slower for a large process. The
+//! kernel enforces the restrictions that it supports, and [`holds`] reports them.
 //!
-//! Namespaces need rights that containers do not give, so only a host list gets a [namespace], and only a workspace a [view]. A
-//! [launcher] costs another exec, and is used only for those or for access to the program's [own process](own_process).
+//! Namespaces need privileges that containers do not grant, so only a program with a host list gets a [namespace], and
+//! only a workspace gets a [view]. A [launcher] costs another exec, and is used only for these two or for access to the
+//! program's [own process](own_process).
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -49,13 +50,13 @@ mod view;
 pub use entry::launch_if_requested;
 pub use view::check_views;
 
-/// The newest version of Landlock whose restrictions are asked for.
+/// The newest Landlock ABI whose restrictions are requested.
 const WANTED: ABI = ABI::V6;
 
-/// The first version that keeps programs from signalling others. It came with Linux 6.12.
+/// The first Landlock ABI that restricts signals (Linux 6.12).
 const KEEPS_SIGNALS: ABI = ABI::V6;
 
-/// What every program may read: programs, libraries, and settings of the system that hold no secrets.
+/// Paths that every program may read: executables, libraries, and system settings that contain no secrets.
 const SYSTEM: [&str; 50] = [
     "/usr",
     "/bin",
@@ -109,7 +110,7 @@ const SYSTEM: [&str; 50] = [
     "/sys/devices/system/cpu/possible",
 ];
 
-/// The names that runtimes look up in all directories above a program: versions to use, and packages of Node.
+/// Names that runtimes look up in all ancestors of a program's directory: version files and Node packages.
 const INHERITED: [&str; 5] = [
     ".node-version",
     ".python-version",
@@ -118,69 +119,71 @@ const INHERITED: [&str; 5] = [
     "node_modules",
 ];
 
-/// The interpreters on `PATH` whose installations every program may read, even if they are links to another place.
+/// Interpreters on `PATH` whose installations every program may read, even if they are symlinks to another directory.
 const ON_PATH: [&str; 3] = ["java", "node", "python3"];
 
 type Reach = BitFlags<AccessFs>;
 
-/// What all programs of a host are held to, made once.
+/// The sandbox state shared by all programs of a host.
 pub(crate) struct Sandbox {
-    /// What every program may read, open, with what it may do there.
+    /// Open descriptors for the paths that every program may access, with their access rights.
     ground: Vec<(PathFd, Reach)>,
-    /// The paths of the same places, including the hidden directory where it lies in one.
+    /// The canonical paths of the base rules, without excluding the hidden directory.
     ground_paths: Vec<PathBuf>,
-    /// The same places as programs name them, and the links on those paths.
+    /// The base paths before resolving symlinks. The next field has the symlinks on those paths.
     ground_names: Vec<PathBuf>,
     ground_links: BTreeMap<PathBuf, PathBuf>,
-    /// The directories on `PATH` outside the system, each with what else its programs need in a view.
+    /// The `PATH` directories outside `/usr`, each with the other paths that its programs need in a view.
     linked: Vec<(PathBuf, OnceLock<Vec<PathBuf>>)>,
     /// The Python environments on `PATH`.
     environments: Vec<PathBuf>,
     /// The home directory of this process.
     home: Option<PathBuf>,
-    /// The folder that is closed to all of them.
+    /// The directory that is hidden from all programs.
     hidden: PathBuf,
     landlock: ABI,
-    /// Start the threads of programs, by whether these may use the network and may change attributes; each made with its first one.
+    /// The starters, indexed by whether the network is open and whether attribute changes are allowed. Each is created
+    /// on first use.
     starters: [[OnceLock<Starter>; 2]; 2],
 }
 
-/// The places of one program.
+/// The directories and executables of one program.
 pub(crate) struct Places<'a> {
-    /// The files of its bundle.
+    /// The directory with the bundle's files.
     pub(crate) bundle: &'a Path,
-    /// Where it may write.
+    /// The program's writable temporary directory.
     pub(crate) scratch: &'a Path,
-    /// Its copy of a workspace, where it may write too.
+    /// The program's writable copy of a workspace.
     pub(crate) workspace: Option<&'a Path>,
-    /// Its executable, and the interpreter of that.
+    /// The program's executable and its interpreter.
     pub(crate) executables: &'a [PathBuf],
 }
 
-/// The access of one program beyond what all programs have.
+/// The access that one program has in addition to the base rules.
 #[derive(Default)]
 struct Grants {
-    /// Places to read, except for the hidden directory.
+    /// Readable paths. The hidden directory is excluded from them.
     read: Vec<PathBuf>,
-    /// Directories in which it may list names, at any depth.
+    /// Directories whose entries may be listed, at any depth.
     listed: Vec<PathBuf>,
-    /// Whether it may read its own statistics in `/proc`.
+    /// Whether the program may read its own statistics in `/proc`.
     reads_own_process: bool,
 }
 
-/// How a confined thread starts its program.
+/// Spawns a program from a confined thread.
 #[derive(Default)]
 pub(crate) struct Spawner {
     /// Set if the program changes attributes through this process.
     broker: Option<AttributeBroker>,
-    /// The listener for the proxy, if this thread is in a new network namespace.
+    /// The proxy's listener, if this thread is in a new network namespace.
     listener: Option<TcpListener>,
     /// Set if the program is not started directly.
     launcher: Option<Launcher>,
 }
 
 impl Spawner {
-    /// Moves this thread into a new network namespace and filters it, or leaves both to a launcher if it lacks the privilege.
+    /// Moves this thread into a new network namespace and applies the filter, or leaves both to a launcher if it lacks
+    /// the privilege.
     fn isolating(may: &Permits, landlock: ABI, launcher: Option<Launcher>) -> io::Result<Self> {
         let error = match namespace::enter() {
             Ok(listener) => {
@@ -205,7 +208,7 @@ impl Spawner {
         }
     }
 
-    /// Starts the program that its bundle calls `name`.
+    /// Spawns the program. `name` is the command name as written in the bundle.
     pub(crate) fn spawn(self, command: &mut Command, name: &str) -> io::Result<Spawned> {
         let mut tasks = JoinSet::new();
         if let Some(broker) = self.broker {
@@ -224,8 +227,8 @@ impl Spawner {
 }
 
 impl Sandbox {
-    /// Creates the sandbox for programs with this `PATH`, of a user with this home directory. The `hidden` directory is closed
-    /// to all programs, even where everything around it is open.
+    /// Creates the sandbox for the given `PATH` and home directory. No program can access `hidden`, even if its parent
+    /// directory is readable.
     pub(crate) fn new(search: Option<&OsString>, home: Option<&OsString>, hidden: &Path) -> io::Result<Self> {
         let hidden = fs::canonicalize(hidden)?;
         let home = home.and_then(|home| fs::canonicalize(home).ok());
@@ -282,13 +285,13 @@ impl Sandbox {
         })
     }
 
-    /// Returns what a program with these permits is held to.
+    /// Returns the restrictions that are enforced for a program with these permits.
     pub(crate) fn holds(&self, may: &Permits) -> Holds {
         let is_filtered = has_host_list(may) || self.starter(may).is_ok_and(Starter::is_filtered);
         held_by(self.landlock, is_filtered)
     }
 
-    /// What starts the threads of programs with these permits.
+    /// Returns the starter for programs with these permits, creating it if necessary.
     fn starter(&self, may: &Permits) -> io::Result<&Starter> {
         let known = &self.starters[usize::from(may.network.is_open())][usize::from(may.attributes)];
         if let Some(starter) = known.get() {
@@ -298,13 +301,13 @@ impl Sandbox {
         Ok(known.get_or_init(|| made))
     }
 
-    /// Whether a program can signal what it has started and nothing else.
+    /// Whether a program can signal only its own descendants.
     pub(crate) fn holds_signals(&self) -> bool {
         self.landlock >= KEEPS_SIGNALS
     }
 
-    /// Runs this on a thread that is held to what a program may do; whatever it starts inherits that. The second thing
-    /// that it answers with is what the thread does afterwards.
+    /// Runs `start` on a thread that is confined to the program's permits, which every process that it spawns inherits.
+    /// `start` returns its result and a closure that the thread runs afterwards.
     pub(crate) fn within<T: Send + 'static, Then: FnOnce()>(
         &self,
         may: &Permits,
@@ -365,7 +368,8 @@ impl Sandbox {
         answered.recv().unwrap_or_else(|_| Err(io::Error::other(lost)))
     }
 
-    /// Checks that each place is a directory apart from the hidden one, because a rule covers everything below its place.
+    /// Checks that each path is a directory that does not overlap the hidden one, because a rule covers everything
+    /// below its path.
     fn check_writable(&self, places: &[PathBuf]) -> io::Result<()> {
         for place in places {
             let problem = match fs::canonicalize(place).ok().filter(|real| real.is_dir()) {
@@ -383,17 +387,18 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Collects what the program may read because of its permits, its runtime and its place.
+    /// Collects the paths that the program may read because of its permits, its runtime and its location.
     fn grants(&self, may: &Permits, places: &Places<'_>) -> Grants {
         let mut grants = Grants::default();
-        // `/proc/self` resolves to this process, whose environment has the secrets.
+        // `/proc/self` resolves to this process, whose environment contains secrets.
         let own = fs::canonicalize("/proc/self").ok();
         for place in outermost(may.read.iter().chain(&may.write).cloned()) {
             if own.as_ref().is_some_and(|own| place.starts_with(own)) {
                 grants.reads_own_process = true;
                 continue;
             }
-            // A named directory can be listed. A rule covers everything below it, including names in the hidden directory.
+            // A directory named in the permits must be listable. The rule covers everything below it, including the
+            // names in the hidden directory.
             if self.hidden.starts_with(&place) && place != self.hidden {
                 grants.listed.push(place.clone());
             }
@@ -412,7 +417,8 @@ impl Sandbox {
         for executable in places.executables.iter().chain(&interpreters) {
             grants.reads_own_process |= own_process::is_needed_by(executable);
             for root in runtimes::roots(executable, home) {
-                // The hidden directory has the files of bundles, uploads, and what programs have written.
+                // The hidden directory contains bundle files, uploads and programs' output, none of which is trusted as
+                // a runtime.
                 if !root.starts_with(&self.hidden) && !self.environments.contains(&root) {
                     grants.read.extend(runtimes::parts(&root));
                     sources.push(Sources::of_named(&root, home));
@@ -438,7 +444,7 @@ impl Sandbox {
             .collect()
     }
 
-    /// Returns the launcher for a program that may read its own statistics.
+    /// Returns a launcher if the program needs one to read its own statistics.
     fn narrowing_launcher(&self, may: &Permits, places: &Places<'_>, grants: &Grants) -> Option<Launcher> {
         if !grants.reads_own_process || self.landlock == ABI::Unsupported {
             return None;
@@ -451,7 +457,7 @@ impl Sandbox {
         Some(Launcher::new(may, self.landlock)?.narrowing(all))
     }
 
-    /// The rules for files that hold this program.
+    /// Builds the program's Landlock ruleset.
     fn files(
         &self,
         may: &Permits,
@@ -469,7 +475,7 @@ impl Sandbox {
         let read = read.filter_map(|path| opened(&path, reading(&path)));
         let listed = grants.listed.iter();
         let listed = listed.filter_map(|place| opened(place, AccessFs::ReadDir.into()));
-        // A device that the superuser makes would lead to any disk, and to the memory of the machine.
+        // A device node created by root would give access to any disk and to the machine's memory.
         let devices = AccessFs::MakeChar | AccessFs::MakeBlock;
         let own = [
             opened(places.bundle, reading(places.bundle)),
@@ -492,8 +498,8 @@ const fn has_host_list(may: &Permits) -> bool {
     !may.network.is_open() && !may.network.is_off()
 }
 
-/// Returns the [`INHERITED`] files above a directory. A link counts only if its target has such a name, because a checkout
-/// that contains the data directory may have supplied it.
+/// Returns the [`INHERITED`] files in the ancestors of `folder`. A symlink counts only if its target also has such a
+/// name, because it may come from a checkout that contains the data directory.
 fn inherited(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let above = folder.ancestors().skip(1);
     let found = above.flat_map(|folder| INHERITED.map(|name| folder.join(name)));
@@ -505,12 +511,13 @@ fn unconfined(error: &RulesetError) -> io::Error {
     io::Error::other(format!("it cannot be sandboxed: {error}"))
 }
 
-/// The places that are there, without those that lie below others: each takes the kernel time at every start.
+/// Canonicalizes the paths that exist and drops any that are inside another. Every rule costs kernel time at each
+/// program start.
 fn outermost(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
-    // Links are followed, as `/bin` mostly is one.
+    // Resolve symlinks, because `/bin` usually is one.
     let mut places: Vec<PathBuf> = places.filter_map(|place| fs::canonicalize(place).ok()).collect();
     places.sort_unstable();
-    // What lies below a place follows it.
+    // After sorting, a path's descendants directly follow it.
     let mut outermost: Vec<PathBuf> = Vec::new();
     for place in places {
         if !outermost.last().is_some_and(|above| place.starts_with(above)) {
@@ -520,9 +527,11 @@ fn outermost(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
     outermost
 }
 
-/// This place; or, where the hidden folder lies in it, everything there but that. Rules can only open places, so what is put
-/// beside the hidden folder later stays closed until the next start. The choice rejected was to refuse a data directory there:
-/// a container whose work lies in `/usr/src/app` could run no job.
+/// Returns paths that cover `place` except for the `hidden` directory.
+///
+/// Landlock rules can only grant access, so files created next to the hidden directory later are inaccessible until the
+/// next start. A data directory inside a readable path is not rejected, because a container that works in
+/// `/usr/src/app` could then run no job.
 fn around(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
     if place.starts_with(hidden) {
         return Vec::new();
@@ -531,12 +540,12 @@ fn around(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
         return vec![place];
     }
     let entries = fs::read_dir(place).into_iter().flatten().flatten();
-    // What a link leads to is open where it lies, or not at all.
+    // Skip symlinks. Their targets are accessible only if a rule covers them directly.
     let own = entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()));
     own.flat_map(|entry| around(entry.path(), hidden)).collect()
 }
 
-/// Rules that allow nothing yet.
+/// Creates a ruleset that allows nothing yet.
 fn ruleset(network: &Network) -> Result<RulesetCreated, RulesetError> {
     let rules = Ruleset::default()
         .handle_access(AccessFs::from_all(WANTED))?
@@ -549,7 +558,7 @@ fn ruleset(network: &Network) -> Result<RulesetCreated, RulesetError> {
     rules.create()
 }
 
-/// What may be done with something that may be read.
+/// Returns the rights for reading and executing `path`.
 fn reading(path: &Path) -> Reach {
     let is_folder = fs::metadata(path).is_ok_and(|path| path.is_dir());
     if is_folder {
@@ -559,12 +568,12 @@ fn reading(path: &Path) -> Reach {
     }
 }
 
-/// A place that a rule can name; nothing where it is not there.
+/// Opens `path` for use in a rule, or returns `None` if it cannot be opened.
 fn opened(path: &Path, reach: Reach) -> Option<(PathFd, Reach)> {
     PathFd::new(path).ok().map(|path| (path, reach))
 }
 
-/// The version of Landlock that this kernel has, found by being held by it.
+/// Detects the kernel's Landlock ABI by restricting a temporary thread.
 fn landlock() -> ABI {
     let looking = thread::Builder::new().spawn(|| {
         let status = ruleset(&Network::default())
@@ -576,7 +585,7 @@ fn landlock() -> ABI {
     found.flatten().unwrap_or(ABI::Unsupported)
 }
 
-/// What a thread is held to by this version of Landlock, and by the filter of system calls where it has one.
+/// Returns the restrictions that this Landlock ABI enforces, together with the seccomp filter if `is_filtered`.
 fn held_by(landlock: ABI, is_filtered: bool) -> Holds {
     Holds {
         files: landlock >= KEEPS_WHOLE || (landlock >= ABI::V1 && is_filtered),
@@ -585,7 +594,7 @@ fn held_by(landlock: ABI, is_filtered: bool) -> Holds {
     }
 }
 
-/// What this machine can hold programs to, found by doing it.
+/// Detects the restrictions that this machine enforces by applying them to temporary threads.
 pub fn holds() -> Holds {
     let landlock = landlock();
     let starter = Filter::new(&Permits::default(), landlock).and_then(Filter::starter);

@@ -1,9 +1,9 @@
-//! Scratch folders: where a program may write, gone with it.
+//! Scratch directories: a writable directory for each program, removed when it ends.
 //!
-//! Some disks are told at once which blocks a removed folder has left free. That takes milliseconds, in which no other
-//! folder can be made beside it. So each lies in an outer folder of its own, which serves another program once it is empty
-//! again, and no actor waits for the removal. The folder itself serves one program only: processes that have escaped
-//! from an ended program could still write there.
+//! On disks with synchronous discard, removing a directory takes milliseconds and blocks the creation of its siblings.
+//! So each scratch directory has its own outer directory, which is reused once it is empty, and no actor waits for the
+//! removal. The scratch directory itself is never reused, because processes that escaped from the previous program
+//! could still write to it.
 
 use std::borrow::Cow;
 use std::ffi::{OsStr, OsString};
@@ -21,36 +21,35 @@ use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
-/// Maximum number of entries that are examined for an oversized file. A program needs longer to create more than its limits
-/// take to apply.
+/// Maximum number of entries examined for an oversized file. A program cannot create more before its limits are
+/// applied.
 const ENTRIES_MAX: usize = 64;
 
-/// Makes the folders of programs.
+/// Creates scratch directories.
 pub(crate) struct Scratches {
     root: PathBuf,
-    /// How the names of all its folders begin; the process that made one follows.
+    /// The prefix of all directory names. It is followed by the ID of the creating process.
     prefix: String,
     outer: Mutex<Outer>,
 }
 
-/// The folders in which those of the programs lie, one in each.
+/// The outer directories, each of which contains at most one scratch directory.
 #[derive(Default)]
 struct Outer {
-    /// The empty ones; gone when none is in use.
+    /// The empty outer directories. They are removed when none is in use.
     free: Vec<TempDir>,
-    /// How many are in use.
     used: usize,
 }
 
-/// The folder of one program.
+/// The scratch directory of one program, removed on drop.
 pub(crate) struct Scratch {
-    /// The folder, and the one in which it lies alone; `None` once they are handed over to be removed.
+    /// The scratch directory and its outer directory. `None` once they are handed over for removal.
     folders: Option<(TempDir, TempDir)>,
     scratches: Arc<Scratches>,
 }
 
 impl Scratches {
-    /// Folders below this one, which exists when the first is made.
+    /// Creates a pool under `root`, which must exist by the time the first directory is created.
     pub(crate) fn new(root: PathBuf) -> Self {
         Self {
             root,
@@ -59,7 +58,8 @@ impl Scratches {
         }
     }
 
-    /// Folders in a directory that others use too. They are named after `owner`, so that no other's are ever cleared.
+    /// Creates a pool in a shared directory. Names are derived from `owner`, so that other owners' directories are
+    /// never cleared.
     pub(crate) fn shared(root: PathBuf, owner: &Path) -> Self {
         let owner = Digest::of(owner.as_os_str().as_encoded_bytes());
         let number = u32::from_le_bytes(std::array::from_fn(|index| owner.as_bytes()[index]));
@@ -69,7 +69,7 @@ impl Scratches {
         }
     }
 
-    /// A folder for one program.
+    /// Creates a scratch directory for one program.
     pub(crate) fn make(self: &Arc<Self>) -> io::Result<Scratch> {
         let free = self.lock().free.pop();
         let outer = free.map_or_else(|| self.folder_in(&self.root), Ok)?;
@@ -81,7 +81,7 @@ impl Scratches {
         })
     }
 
-    /// A new folder that only this user can open.
+    /// Creates a directory that only this user can access.
     fn folder_in(&self, parent: &Path) -> io::Result<TempDir> {
         let prefix = format!("{}{}-", self.prefix, std::process::id());
         tempfile::Builder::new()
@@ -90,7 +90,7 @@ impl Scratches {
             .tempdir_in(parent)
     }
 
-    /// Removes what processes have left that were killed.
+    /// Removes the directories left by processes that no longer exist.
     pub(crate) fn clear(&self) {
         for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
             let name = entry.file_name();
@@ -105,7 +105,7 @@ impl Scratches {
     }
 
     fn remove(&self, folder: TempDir, outer: TempDir) {
-        // Most programs leave nothing behind.
+        // The directory is usually empty, so try the cheap removal first.
         let folder = folder.keep();
         if fs::remove_dir(&folder).is_err() {
             remove_all(&folder);
@@ -120,7 +120,7 @@ impl Scratches {
                 Vec::new()
             }
         };
-        // Other programs can start meanwhile.
+        // Remove them outside the lock, so that other programs can start.
         drop(unused);
     }
 
@@ -136,7 +136,7 @@ impl Scratch {
             .map_or(Path::new(""), |(folder, _)| folder.path())
     }
 
-    /// Returns whether one of the first files in it has more than this many bytes. Links are not followed.
+    /// Whether any of the first [`ENTRIES_MAX`] entries is a file larger than `bytes`. Symlinks are not followed.
     pub(crate) fn has_file_over(&self, bytes: u64) -> bool {
         let mut open = vec![self.path().to_owned()];
         let mut left = ENTRIES_MAX;
@@ -153,7 +153,7 @@ impl Scratch {
         false
     }
 
-    /// The name of the folder, which no other has.
+    /// Returns the directory's unique name.
     pub(crate) fn name(&self) -> Cow<'_, str> {
         self.path().file_name().unwrap_or_default().to_string_lossy()
     }
@@ -179,7 +179,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes a folder with all that it holds, also where a program has made folders that their owner may not change.
+/// Removes a directory recursively, even if a program has removed the owner's permissions from parts of it.
 pub(crate) fn remove_all(folder: &Path) {
     let removed = fs::remove_dir_all(folder).or_else(|_| {
         unlock(CWD, folder.as_os_str());
@@ -190,8 +190,8 @@ pub(crate) fn remove_all(folder: &Path) {
     }
 }
 
-/// Gives its owner all rights to a folder and to those in it. Each is held while that is done: a process that was left behind could
-/// put a link in its place.
+/// Recursively restores the owner's permissions on a directory. It works through open descriptors, because a leftover
+/// process could swap a directory for a symlink.
 fn unlock(parent: BorrowedFd<'_>, name: &OsStr) {
     #[cfg(target_os = "linux")]
     let (access, descriptors) = (OFlags::PATH, "/proc/self/fd");
@@ -202,7 +202,7 @@ fn unlock(parent: BorrowedFd<'_>, name: &OsStr) {
         return;
     };
     let path = format!("{descriptors}/{}", folder.as_raw_fd());
-    // What stays locked is told by the removal.
+    // The removal reports any directory that stays inaccessible.
     let _ = fs::set_permissions(&path, Permissions::from_mode(0o700));
     let entries = fs::read_dir(&path).into_iter().flatten().flatten();
     let names: Vec<OsString> = entries.map(|entry| entry.file_name()).collect();

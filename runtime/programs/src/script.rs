@@ -1,25 +1,25 @@
-//! The first line of a script: which interpreter runs it, and what keeps it from running.
+//! Inspection of a script's `#!` line: its interpreter, and problems that keep it from running.
 //!
-//! The kernel reports a missing interpreter as if the script itself were missing, so the cause is worked out here.
+//! The kernel reports a missing interpreter as if the script itself were missing, so the real cause is determined here.
 
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-/// The number of bytes of a first line that Linux reads.
+/// The number of bytes that Linux reads of a `#!` line.
 const HEAD_BYTES: u64 = 256;
 
-/// Interpreters that take a carriage return for a part of a command.
+/// Interpreters that treat a carriage return as part of a command.
 const SHELLS: [&str; 6] = ["ash", "bash", "dash", "ksh", "sh", "zsh"];
 
 const CRLF: &str = "the script has CR LF line endings; save it with LF";
 
-/// How a program gets executed.
+/// The result of inspecting a script.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Script {
-    /// The interpreter that the first line names, if there is one.
+    /// The interpreter in the `#!` line, if any.
     pub(crate) interpreter: Option<PathBuf>,
-    /// A defect that explains any failure of the program.
+    /// A problem that explains any failure of the program.
     pub(crate) flaw: Option<String>,
 }
 

@@ -1,5 +1,5 @@
-//! Retries the start of a program whose file is busy. A file that was just written may still be open in a process that is
-//! being started at the same time.
+//! Retries spawning a program whose executable is busy (`ETXTBSY`). A newly written file may still be open in another
+//! process that is being spawned at the same time.
 
 use std::io;
 use std::net::TcpListener;
@@ -10,16 +10,16 @@ use tokio::task::JoinSet;
 /// A process that has just started.
 pub(crate) struct Spawned {
     pub(crate) child: Child,
-    /// The listener for its proxy, if it has a host list.
+    /// The proxy's listener, if the program has a host list.
     pub(crate) listener: Option<TcpListener>,
-    /// The tasks that serve its sandbox.
+    /// The tasks that serve the program's sandbox.
     pub(crate) tasks: JoinSet<()>,
 }
 
-/// Most tries to start a program whose file is busy.
+/// Maximum number of attempts to spawn a program whose executable is busy.
 pub(crate) const TRIES_MAX: u32 = 50;
 
-/// Tries something again as long as a file that it needs is busy.
+/// Retries `start` while it fails because the executable is busy, up to [`TRIES_MAX`] attempts.
 pub(crate) fn until_free<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut tries = 1;
     loop {

@@ -1,14 +1,13 @@
-//! Traces: how the processes of one program are found after they have left its process group.
+//! Finding a program's processes after they have left its process group.
 //!
-//! A process can leave its group, lose its parent, and start others with an empty environment. It never leaves the
-//! Landlock domain in which its program began, and the kernel lets it signal processes of that domain and no others. So
-//! a thread in the same domain, the insider, can tell the program's processes from all others: it can signal them. It is
-//! the thread that has started the program.
-//! Where the kernel is too old to restrict signals, each process carries a mark in its environment, which it can
-//! remove.
+//! A process can leave its group, lose its parent, and spawn others with an empty environment. But it cannot leave its
+//! program's Landlock domain, and the kernel allows signals only within that domain. So a thread in the same domain,
+//! the *insider*, can identify the program's processes: they are the ones that it can signal. The insider is the thread
+//! that spawned the program. On kernels too old to restrict signals, the fallback is a mark in each process's
+//! environment, which the process can remove.
 //!
-//! Rejected: to make this process a subreaper, the parent of all orphans. It would have to reap each of them, and a
-//! process that has ended does not show whether it was an orphan, or one for whose exit code other code here waits.
+//! This process is not made a subreaper. It would have to reap every orphan, and it cannot distinguish an exited orphan
+//! from a child whose exit code other code here is waiting for.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,42 +19,46 @@ use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process, te
 
 use crate::keeper::MARK;
 
-/// How long an insider may take to answer.
+/// The timeout for an insider's reply.
 const PATIENCE: Duration = Duration::from_millis(50);
 
-/// The highest priority.
+/// The nice value of the highest scheduling priority.
 pub(crate) const HIGHEST: i32 = -20;
 
-/// How the processes of one program are known.
+/// The means of identifying one program's processes.
 pub(crate) struct Traces {
-    /// The value of their mark.
+    /// The value of the processes' [`MARK`] variable.
     pub(crate) mark: String,
-    /// `None` where the kernel cannot tell.
+    /// `None` if the kernel cannot restrict signals.
     pub(crate) insider: Option<Insider>,
 }
 
-/// A thread of this process in the Landlock domain of a program. It ends when this is dropped.
+/// A handle to a thread of this process in a program's Landlock domain. The thread exits when this is dropped.
 pub(crate) struct Insider {
     asked: SyncSender<Request>,
 }
 
-/// What the thread is asked.
+/// A request to identify, and optionally signal, a program's processes.
 struct Request {
     processes: Vec<Pid>,
-    /// What is sent to those that are the program's; nothing to find them only.
+    /// The signal to send to the program's processes, or `None` to only identify them.
     signal: Option<Signal>,
-    /// Takes those that are. Each request has its own, so that a late answer is never taken for that of another one.
+    /// Receives the program's processes. Each request has its own channel, so that a late reply is never mistaken for
+    /// another request's.
     reply: SyncSender<Vec<Pid>>,
 }
 
-/// What the thread does as long as its [`Insider`] is there.
+/// The request loop that the thread runs while its [`Insider`] exists.
 pub(crate) struct Duty {
     asked: Receiver<Request>,
 }
 
 impl Insider {
-    /// Makes an insider of this thread, which is confined already, once it does its [`Duty`]. `None` where it can signal
-    /// the process `outside`, which is not confined with it: it would take every process for one of the program's.
+    /// Creates an insider for the current thread, which must already be confined and must then run the returned
+    /// [`Duty`].
+    ///
+    /// Returns `None` if the thread can signal `outside`, a process outside the sandbox, because it would then mistake
+    /// every process for the program's.
     pub(crate) fn here(outside: Pid) -> Option<(Self, Duty)> {
         if test_kill_process(outside) != Err(Errno::PERM) {
             return None;
@@ -64,20 +67,20 @@ impl Insider {
         Some((Self { asked }, Duty { asked: asking }))
     }
 
-    /// Kills those of these processes that are the program's, and returns their number; at least one where the insider has
-    /// not answered in time.
+    /// Kills any of `processes` that belong to the program, and returns their number. Returns 1 if the insider does not
+    /// reply in time.
     pub(crate) fn kill(&self, processes: Vec<Pid>) -> usize {
         self.ask(processes, Some(Signal::KILL))
             .map_or(1, |killed| killed.len())
     }
 
-    /// Those of these processes that are the program's; nothing where the insider has not answered in time.
+    /// Returns the `processes` that belong to the program, or `None` if the insider does not reply in time.
     pub(crate) fn own(&self, processes: Vec<Pid>) -> Option<Vec<Pid>> {
         self.ask(processes, None)
     }
 
-    /// The thread that watches all programs must not wait long for this one, which may have no higher priority than thousands
-    /// of processes that its program has started.
+    /// Sends a request with a short timeout. The watchdog must not block on the insider, which may compete for the CPU
+    /// with thousands of the program's processes.
     fn ask(&self, processes: Vec<Pid>, signal: Option<Signal>) -> Option<Vec<Pid>> {
         let (reply, replied) = sync_channel(1);
         let request = Request {
@@ -91,16 +94,17 @@ impl Insider {
         match replied.recv_timeout(PATIENCE) {
             Ok(own) => Some(own),
             Err(RecvTimeoutError::Timeout) => None,
-            // An insider that is gone finds nothing any more.
+            // An insider that has exited finds no processes.
             Err(RecvTimeoutError::Disconnected) => Some(Vec::new()),
         }
     }
 }
 
 impl Duty {
-    /// Does what the insider is asked for, until it is dropped.
+    /// Serves requests until the [`Insider`] is dropped.
     pub(crate) fn fulfil(self) {
-        // The program has begun, and does not inherit it. Without the right to it, the limit on processes of a user binds.
+        // The program has already started, so it does not inherit this priority. If raising it is not permitted, the
+        // per-user process limit applies instead.
         let _ = setpriority_process(None, HIGHEST);
         // The threads of one process can always signal each other.
         let own = getpid();
@@ -112,20 +116,20 @@ impl Duty {
             request
                 .processes
                 .retain(|process| *process != own && reaches(*process));
-            // The warden may have stopped waiting.
+            // The watchdog may have stopped waiting.
             let _ = request.reply.send(request.processes);
         }
     }
 }
 
-/// The value of the mark that a process carries, where the operating system shows it.
+/// Returns the value of a process's [`MARK`] variable, if it can be read from `/proc`.
 pub(crate) fn mark_of(process: i32) -> Option<String> {
     let read = |of: PathBuf| {
         fs::read(of.join("environ"))
             .ok()
             .filter(|bytes| !bytes.is_empty())
     };
-    // Where its first thread has ended, only the others show it.
+    // If the main thread has exited, only the other threads show the environment.
     let of_threads = || {
         let threads = fs::read_dir(format!("/proc/{process}/task")).ok()?;
         threads.flatten().find_map(|thread| read(thread.path()))

@@ -1,13 +1,12 @@
-//! Watches how much of the machine programs take, ends those that take too much, and kills processes that outlive their
-//! program.
+//! The watchdog: kills programs that exceed their resource limits, and processes that outlive their program.
 //!
-//! Limits of the operating system hold one process each, and a program may start many. So a thread looks at all processes
-//! of each program together, four times a second, and at once when the machine's count of processes or its free memory
-//! moves fast. It costs two reads of small files fifty times a second, and ends with the last program.
+//! The operating system's limits apply per process, and a program may spawn many. So a thread scans all processes of
+//! each program four times a second, and at once if the machine's process count or free memory changes quickly.
+//! Detecting that costs two small file reads fifty times a second. The thread exits with the last program.
 //!
-//! A process can leave the group of its program and lose its parent between two looks; then it is found by its
-//! [traces](crate::traces). Such processes also outlive their program. The same thread looks for them after the program's
-//! end, at most four times a second, because an actor must not wait for that.
+//! A process can leave its program's group and lose its parent between two scans. It is then found by its
+//! [traces](crate::traces). Such processes also outlive their program, so the same thread sweeps for them after the
+//! program ends, at most four times a second, and no actor has to wait for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -22,90 +21,87 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, setpriority
 
 use crate::traces::{HIGHEST, Traces, mark_of};
 
-/// How often it is looked whether something moves fast.
+/// The interval for sampling the machine's process count and free memory.
 const GLANCE: Duration = Duration::from_millis(20);
 
-/// Glances between two looks at every program, and between two sweeps.
+/// The number of polls between two scans of all programs, and between two sweeps.
 const GLANCES_PER_LOOK: u32 = 12;
 
-/// New processes and threads of the whole machine since the last look that are a reason for the next.
+/// The growth in the machine's processes and threads since the last scan that triggers an early one.
 const FAST_PROCESSES: u64 = 64;
 
-/// Memory that is gone since the last look, in KiB, that is a reason for the next.
+/// The drop in free memory since the last scan that triggers an early one.
 const FAST_MEMORY_KIB: u64 = 256 * 1024;
 
-/// Most files of a program that are counted; one with more has too many.
+/// Maximum number of files that a program may have in its directories.
 const FILES_MAX: usize = 100_000;
 
 const MIB: u64 = 1024 * 1024;
 
-/// Programs that are watched.
 type Programs = Vec<Arc<Watched>>;
 
-/// What a program took too much of, once it was ended for that.
+/// A description of the limit for which a program was killed, set at that time.
 pub(crate) type Excess = Arc<OnceLock<String>>;
 
-/// The id of a process and the moment at which it began: ids are given again, and both together are not.
+/// A process ID and start time. IDs are reused, but the pair is unique.
 type Life = (i32, u64);
 
-/// Receives the reason why a program of any warden was killed, by the ID of its first process.
+/// The kill reasons of the programs of all watchdogs, keyed by the ID of their first process.
 static REASONS: Mutex<BTreeMap<i32, Excess>> = Mutex::new(BTreeMap::new());
 
-/// One program that is watched.
 struct Watched {
     group: Pid,
     may: Permits,
-    /// The directories whose size counts.
+    /// The directories that count towards the disk limit.
     written: Vec<PathBuf>,
-    /// The free space on their disks when one of them first could not be read.
+    /// The free space on the disks of `written` when one of its directories was first found unreadable.
     free_bytes: OnceLock<u64>,
     excess: Excess,
     traces: Traces,
-    /// Its processes at the last look: one that loses its parent after that is still known.
+    /// The program's processes at the last scan, so that one that loses its parent later is still recognized.
     seen: Mutex<BTreeSet<Life>>,
-    /// Strays of which it is known that they are not its own.
+    /// Stray processes that are known not to belong to this program.
     foreign: Mutex<BTreeSet<Life>>,
 }
 
-/// Watches programs.
+/// Enforces the resource limits of running programs from a background thread.
 #[derive(Default)]
 pub(crate) struct Warden {
     watched: Mutex<Rounds>,
-    /// What the thread waits on between its rounds.
+    /// Used by the thread to wait between polls.
     pause: Condvar,
 }
 
 #[derive(Default)]
 struct Rounds {
     programs: Vec<Arc<Watched>>,
-    /// Programs that have ended, and may have left something behind.
+    /// Programs that have ended and may have left processes behind.
     ended: Vec<Arc<Watched>>,
-    /// Whether a thread makes its rounds.
     is_on: bool,
 }
 
-/// A process as the operating system shows it.
+/// A process as described by `/proc/PID/stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) id: i32,
     parent: i32,
     group: i32,
     session: i32,
-    /// Whether it has ended, and its parent has not reaped it.
+    /// Whether the process has exited but has not been reaped.
     pub(crate) is_zombie: bool,
-    /// When it began, in ticks of the machine's clock.
+    /// The start time, in clock ticks since boot.
     began: u64,
     threads: u64,
-    /// Time of processors, with that of child processes that it has reaped.
+    /// CPU time, including that of reaped children.
     cpu_ticks: u64,
     pages: u64,
 }
 
-/// What the processes of a program take together.
+/// The combined resource usage of a program's processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Taken {
     threads: u64,
-    /// In ticks, because whole seconds would hide up to one of them.
+    /// In ticks, because whole seconds would hide up to a second of usage.
     cpu_ticks: u64,
     memory: u64,
 }
@@ -115,19 +111,19 @@ impl Process {
         (self.id, self.began)
     }
 
-    /// Returns whether the current process is its parent.
+    /// Whether this is a child of the current process.
     pub(crate) fn is_own_child(&self) -> bool {
         self.parent == std::process::id().cast_signed()
     }
 
-    /// Returns whether it is `leader`, or in the group that `leader` has started.
+    /// Whether this is `leader` or a member of the group that `leader` started.
     pub(crate) const fn belongs_to(&self, leader: &Self) -> bool {
         self.id == leader.id || self.group == leader.id
     }
 }
 
 impl Warden {
-    /// Watches a program until it is dropped.
+    /// Watches a program until [`Self::forget`] is called for its group.
     pub(crate) fn watch(
         self: &Arc<Self>,
         group: Pid,
@@ -152,7 +148,7 @@ impl Warden {
             let warden = Arc::clone(self);
             let builder = thread::Builder::new().name("warden".to_owned());
             let started = builder.spawn(move || warden.make_rounds());
-            // Without a thread the limits of single processes are left.
+            // Without the thread, only the per-process limits apply.
             if let Err(error) = &started {
                 tracing::warn!(%error, "the total resource usage of programs is not monitored");
             }
@@ -161,21 +157,21 @@ impl Warden {
         excess
     }
 
-    /// A program has ended.
+    /// Stops watching a program that has ended, and schedules a sweep for its leftover processes.
     pub(crate) fn forget(&self, group: Pid) {
         reasons().remove(&group.as_raw_nonzero().get());
         let mut rounds = self.lock();
         let place = rounds.programs.iter().position(|program| program.group == group);
         if let Some(place) = place {
             let program = rounds.programs.swap_remove(place);
-            // Without the thread, nothing would ever take it off the list.
+            // Without the thread, nothing would remove it from the list.
             if rounds.is_on {
                 rounds.ended.push(program);
             }
         }
     }
 
-    /// Kills at once what ended programs have left behind, because the thread ends with this process.
+    /// Kills the leftover processes of ended programs immediately, because the thread ends with this process.
     pub(crate) fn finish(&self) {
         let ended = self.lock().ended.clone();
         if !ended.is_empty() {
@@ -188,12 +184,13 @@ impl Warden {
     }
 
     fn make_rounds(&self) {
-        // Where a program starts thousands of others, each look would come too late. Who may not do this is held by the
-        // limit on processes of a user instead, which does not bind those who may.
+        // At normal priority, scans would come too late for a program that spawns thousands of processes. If raising
+        // the priority is not permitted, the per-user process limit applies instead. Privileged users are exempt from
+        // that limit.
         let _ = setpriority_process(None, HIGHEST);
         let mut before = glance();
         let mut glances = 0;
-        // The first sweep does not wait.
+        // Run the first sweep without delay.
         let mut since_sweep = GLANCES_PER_LOOK;
         while let Some((programs, ended)) = self.pause() {
             let now = glance();
@@ -219,8 +216,7 @@ impl Warden {
         }
     }
 
-    /// Waits for the next glance, and answers with the programs that run and those that have ended; with nothing where
-    /// none is left.
+    /// Waits for the next poll. Returns the running and the ended programs, or `None` if there are none.
     fn pause(&self) -> Option<(Programs, Programs)> {
         let waited = self.pause.wait_timeout(self.lock(), GLANCE);
         let (mut rounds, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -230,7 +226,7 @@ impl Warden {
             .then(|| (rounds.programs.clone(), rounds.ended.clone()))
     }
 
-    /// Kills what these programs have left behind, and forgets those that have left nothing.
+    /// Kills the leftover processes of the `ended` programs, and forgets the programs that have none.
     fn sweep(&self, ended: &[Arc<Watched>], processes: &[Process]) {
         let suspects = suspects(processes);
         let marks = if ended.iter().all(|program| program.traces.insider.is_some()) {
@@ -245,12 +241,12 @@ impl Warden {
     }
 }
 
-/// Returns where the memory guard records why it killed a program.
+/// Locks the table in which the memory guard records why it killed a program.
 pub(crate) fn reasons() -> MutexGuard<'static, BTreeMap<i32, Excess>> {
     REASONS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Processes and threads of the whole machine.
+/// Returns the number of processes and threads on the machine.
 pub(crate) fn tasks() -> u64 {
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let tasks = load
@@ -260,7 +256,7 @@ pub(crate) fn tasks() -> u64 {
     tasks.and_then(|tasks| tasks.parse().ok()).unwrap_or(0)
 }
 
-/// Processes and threads of the machine, and its free memory in KiB.
+/// Returns the machine's number of processes and threads, and its free memory in KiB.
 fn glance() -> (u64, u64) {
     let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let free = memory.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
@@ -272,13 +268,13 @@ pub(crate) fn processes() -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes()[0].is_ascii_digit());
     let stats = numbered.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
-    // A process chooses its own name, which need not be text. It must not escape by that.
+    // A process chooses its own name, and must not evade the scan with one that is not UTF-8.
     stats
         .filter_map(|stat| parse(&String::from_utf8_lossy(&stat)))
         .collect()
 }
 
-/// A line of `/proc/ID/stat`. The name of the program, in brackets, may hold anything.
+/// Parses `/proc/PID/stat`. The command name in parentheses may contain any character.
 fn parse(stat: &str) -> Option<Process> {
     let (id, _) = stat.split_once(" (")?;
     let (_, rest) = stat.rsplit_once(") ")?;
@@ -290,7 +286,7 @@ fn parse(stat: &str) -> Option<Process> {
         parent: fields.get(1)?.parse().ok()?,
         group: fields.get(2)?.parse().ok()?,
         session: fields.get(3)?.parse().ok()?,
-        // Where only its first thread has ended, it shows the same state and runs on.
+        // A process whose main thread has exited shows the same state but keeps running.
         is_zombie: fields.first() == Some(&"Z") && number(17)? <= 1,
         began: number(19)?,
         threads: number(17)?,
@@ -299,7 +295,7 @@ fn parse(stat: &str) -> Option<Process> {
     })
 }
 
-/// These processes, and all that they have started.
+/// Returns the processes that match `is_first` and all their descendants.
 pub(crate) fn families(processes: &[Process], is_first: impl Fn(&Process) -> bool) -> Vec<Process> {
     let mut by_parent: BTreeMap<i32, Vec<&Process>> = BTreeMap::new();
     for process in processes {
@@ -317,15 +313,15 @@ pub(crate) fn families(processes: &[Process], is_first: impl Fn(&Process) -> boo
     found
 }
 
-/// The processes of a program: its group, those that were seen as its own before, and what they have started.
+/// Returns a program's processes: its group, the ones in `seen`, and their descendants.
 fn of_program(group: i32, seen: &BTreeSet<Life>, processes: &[Process]) -> Vec<Process> {
     families(processes, |process| {
         process.group == group || seen.contains(&process.life())
     })
 }
 
-/// The processes that ended programs may have left behind: those in the session of this process, which no program can
-/// leave.
+/// Returns the processes that ended programs may have left behind: all other live ones in this process's session, which
+/// no program can leave.
 fn suspects(processes: &[Process]) -> Vec<Process> {
     let own = std::process::id().cast_signed();
     let session = processes
@@ -337,7 +333,7 @@ fn suspects(processes: &[Process]) -> Vec<Process> {
     processes.iter().filter(is_suspect).copied().collect()
 }
 
-/// The marks of these processes, by their ids.
+/// Returns the marks of `processes` by process ID.
 fn marks(processes: &[Process]) -> BTreeMap<i32, String> {
     let marked = processes
         .iter()
@@ -350,7 +346,7 @@ pub(crate) fn ids(processes: &[Process]) -> Vec<Pid> {
     ids.collect()
 }
 
-/// Kills what an ended program has left behind, and says how many processes that were.
+/// Kills the leftover processes of an ended program and returns their number.
 fn sweep_after(program: &Watched, suspects: &[Process], marks: &BTreeMap<i32, String>) -> usize {
     if let Some(insider) = &program.traces.insider {
         return insider.kill(ids(suspects));
@@ -379,7 +375,8 @@ pub(crate) fn resident_bytes(processes: &[Process]) -> u64 {
     processes.iter().map(|process| process.pages).sum::<u64>() * page_size() as u64
 }
 
-/// What of this is too much; the memory as counted by `exactly` where the quick count is above.
+/// Describes the first exceeded limit, if any. `exactly` measures the memory precisely, and is called only if the quick
+/// estimate exceeds the limit.
 fn excess(taken: Taken, may: &Permits, exactly: impl FnOnce() -> u64) -> Option<String> {
     let memory_max = u64::from(may.memory_mib) * MIB;
     if taken.threads > may.processes.into() {
@@ -388,13 +385,13 @@ fn excess(taken: Taken, may: &Permits, exactly: impl FnOnce() -> u64) -> Option<
     if taken.cpu_ticks > u64::from(may.cpu_seconds) * clock_ticks_per_second() {
         return Some(format!("more than {} s of CPU time", may.cpu_seconds));
     }
-    // What processes share is in the quick count of each.
+    // The quick estimate counts shared pages once per process.
     (taken.memory > memory_max && exactly() > memory_max)
         .then(|| format!("more than {} MiB of memory", may.memory_mib))
 }
 
 impl Watched {
-    /// Its processes, with these that were found otherwise.
+    /// Updates and returns the program's processes, including the `found` strays.
     fn own(&self, processes: &[Process], found: &[Process]) -> Vec<Process> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.extend(found.iter().map(Process::life));
@@ -403,7 +400,7 @@ impl Watched {
         own
     }
 
-    /// Those of these strays that are its own. Each is asked about once.
+    /// Returns the `strays` that belong to this program. Each is checked only once.
     fn among(&self, strays: &[Process]) -> Vec<Process> {
         let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
         let mut asked = strays.to_vec();
@@ -417,7 +414,7 @@ impl Watched {
             .as_ref()
             .map(|insider| insider.own(ids(&asked)))
         {
-            // The next look asks again.
+            // The insider timed out, so the next scan tries again.
             Some(None) => return Vec::new(),
             Some(Some(own)) => {
                 asked.retain(|stray| own.iter().any(|id| id.as_raw_nonzero().get() == stray.id));
@@ -429,8 +426,8 @@ impl Watched {
     }
 }
 
-/// Processes of this session that are not known as those of any program, and have lost their parent, or may have: it is none of
-/// them, or it is an older process that takes in orphans.
+/// Returns possible orphans: processes in this session that started no earlier than `since`, are not `known`, and whose
+/// parent is not such a process itself. The parent may be an older process that adopts orphans.
 fn strays(processes: &[Process], known: &BTreeSet<i32>, since: u64) -> Vec<Process> {
     let mut strays = suspects(processes);
     strays.retain(|process| process.began >= since && !known.contains(&process.id));
@@ -456,7 +453,7 @@ fn look_at_all(programs: &[Arc<Watched>], processes: &[Process]) {
     }
 }
 
-/// Ends a program whose processes take too much.
+/// Kills a program if its processes exceed a limit.
 fn look(program: &Watched, own: &[Process]) {
     let rollup = |process: &Process| fs::read_to_string(format!("/proc/{}/smaps_rollup", process.id));
     let exactly = || {
@@ -476,7 +473,7 @@ fn look(program: &Watched, own: &[Process]) {
     let Some(excess) = excess(taken(own), &program.may, exactly).or_else(disk) else {
         return;
     };
-    // Who asks how it has ended finds the reason there already.
+    // Set the reason before killing, so that it is available when the exit is observed.
     let _ = program.excess.set(excess);
     let _ = kill_process_group(program.group, Signal::KILL);
     for process in ids(own) {
@@ -484,14 +481,16 @@ fn look(program: &Watched, own: &[Process]) {
     }
 }
 
-/// The memory of a process in bytes, with its share of what others use, too, by its `smaps_rollup`. A process can have the
-/// system refuse that, and must not escape its limit by it: then all its pages count, which are told of each process.
+/// Returns a process's proportional set size in bytes, from its `smaps_rollup`.
+///
+/// A process can make that file unreadable. All its resident pages are counted in that case, so that it cannot evade
+/// its limit.
 fn own_memory(process: &Process, rollup: io::Result<String>) -> u64 {
     let rollup = match rollup {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             return process.pages * page_size() as u64;
         }
-        // Any other error means that it has ended.
+        // Any other error means that the process has exited.
         rollup => rollup.unwrap_or_default(),
     };
     let share = rollup.lines().find_map(|line| line.strip_prefix("Pss:"));
@@ -499,7 +498,7 @@ fn own_memory(process: &Process, rollup: io::Result<String>) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// Bytes of the files that these processes have removed and hold open.
+/// Returns the size of the deleted files that `processes` still hold open.
 fn nameless_bytes(processes: &[Process]) -> u64 {
     let listed = |process: &Process| fs::read_dir(format!("/proc/{}/fd", process.id)).ok();
     let open = processes.iter().filter_map(listed).flatten().flatten();
@@ -511,8 +510,8 @@ fn nameless_bytes(processes: &[Process]) -> u64 {
     each.values().sum()
 }
 
-/// Returns by how many bytes the disk of a program has filled since this was first asked. Tests of permissions lock their own
-/// directories, and this bounds what they can hide there.
+/// Returns how much the free space on a program's disks has shrunk since the first call. Permission tests make their
+/// own directories unreadable, and this bounds how much they can hide there.
 fn growth(program: &Watched) -> u64 {
     let disks = program.written.iter().flat_map(rustix::fs::statvfs);
     let free: BTreeMap<u64, u64> = disks
@@ -522,7 +521,7 @@ fn growth(program: &Watched) -> u64 {
     program.free_bytes.get_or_init(|| free).saturating_sub(free)
 }
 
-/// What of some folders' files is too much, beside some bytes elsewhere: their bytes, or their number.
+/// Describes the exceeded disk limit, if any: the number of files in `folders`, or their size plus `bytes`.
 fn too_much_in(
     folders: &[PathBuf],
     mut bytes: u64,
@@ -545,7 +544,7 @@ fn too_much_in(
             entries => entries,
         };
         for entry in entries.into_iter().flatten().flatten() {
-            // Of the entry itself: a link leads elsewhere.
+            // This does not follow symlinks.
             let about = match entry.metadata() {
                 Ok(about) => about,
                 Err(error) if is_hidden(&error) => return hidden(),

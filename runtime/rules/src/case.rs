@@ -15,31 +15,22 @@ pub struct Case {
     /// The line of the test in its file.
     #[serde(skip)]
     pub line: usize,
-    /// A label for reports.
     pub name: Option<String>,
-    /// The job's tenant.
     pub tenant: TenantId,
-    /// The name of the job's bundle.
     pub bundle: Option<String>,
-    /// The calling role.
     pub role: String,
-    /// The tool's name.
     pub tool: String,
     /// The tool's effect class; [`Self::EFFECT`] if unknown.
     pub effect: Option<EffectClass>,
-    /// The arguments.
     pub args: Value,
-    /// The job's usage so far.
     pub spent: Spent,
     /// Whether the task has read untrusted text.
     pub untrusted: bool,
-    /// Whether the job is a draft.
     pub draft: bool,
     /// Whether the call compensates another one.
     pub undo: bool,
-    /// The expected decision.
     pub expect: Option<Decision>,
-    /// A rule that is expected among the deciding ones.
+    /// A rule that is expected to be among the deciding rules.
     pub rule: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The `when` of a rule: a CEL expression, checked when its file is loaded and evaluated at a bounded cost.
+//! The `when` condition of a rule: a CEL expression that is checked when its file is loaded, and evaluated under a cost
+//! limit.
 
 mod facts;
 mod functions;
@@ -38,7 +39,8 @@ struct Names<'a> {
 }
 
 impl Condition {
-    /// Compiles an expression, or returns the problem and its remedy. Each regular expression uses up one of `patterns_left`.
+    /// Compiles an expression, or returns the problem and its remedy. Each regular expression decrements
+    /// `patterns_left`.
     pub(crate) fn compile(source: &str, patterns_left: &mut usize) -> Result<Self, String> {
         if source.len() > BYTES_MAX {
             return Err(format!("`when` is longer than {BYTES_MAX} bytes; split the rule"));

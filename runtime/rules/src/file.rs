@@ -31,16 +31,14 @@ const NAME_REMEDY: &str = "use lowercase letters, digits, `-` and `_`";
 /// The author of a file. A bundle can only tighten the policy, and has lower limits because tenants can push one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Author {
-    /// The operator of the process.
     Operator,
-    /// The author of a bundle.
     Bundle,
 }
 
 /// An error in a policy file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flaw {
-    /// The line, from 1.
+    /// 1-based.
     pub line: usize,
     /// The problem and its remedy.
     pub message: String,
@@ -53,11 +51,10 @@ pub struct PolicyFile {
     pub(crate) rules: Arc<[Rule]>,
     tests: Vec<Case>,
     digest: Option<Digest>,
-    /// The tools of the bundle whose policy it is.
+    /// The tools that the bundle defines, if this is a bundle's policy.
     pub(crate) own_tools: BTreeSet<String>,
 }
 
-/// A compiled rule.
 #[derive(Debug)]
 pub(crate) struct Rule {
     pub(crate) name: String,
@@ -107,7 +104,6 @@ struct Reader {
 }
 
 impl Author {
-    /// Maximum size of a file.
     pub const fn bytes_max(self) -> usize {
         match self {
             Self::Operator => 1024 * 1024,
@@ -131,7 +127,7 @@ impl Author {
 }
 
 impl Flaw {
-    /// Describes the first flaw of a file in one line, and counts the others.
+    /// Describes the first error of a file in one line, and counts the others.
     pub fn summary(file: impl fmt::Display, flaws: &[Self]) -> String {
         match flaws {
             [] => file.to_string(),
@@ -148,10 +144,10 @@ impl fmt::Display for Flaw {
 }
 
 impl PolicyFile {
-    /// The name of a bundle's file.
+    /// The name of the policy file in a bundle.
     pub const IN_BUNDLE: &str = "policy.toml";
 
-    /// Parses, validates and compiles a file, or returns its flaws in the order of their lines.
+    /// Parses, validates and compiles a file, or returns its errors in line order.
     pub fn parse(text: &str, author: Author) -> Result<Self, Vec<Flaw>> {
         if text.len() > author.bytes_max() {
             let message = format!("the file is larger than {} bytes; shorten it", author.bytes_max());
@@ -177,12 +173,12 @@ impl PolicyFile {
         Err(reader.flaws)
     }
 
-    /// Returns the number of rules.
     pub fn rule_count(&self) -> usize {
         self.rules.len()
     }
 
-    /// Returns its rules as the policy of a bundle. In no rule is the name of one of the bundle's own tools an alias then.
+    /// Returns these rules as the policy of `bundle`. A name of one of the bundle's tools is then never treated as an
+    /// alias, in any rule.
     #[must_use]
     pub fn of_bundle(&self, bundle: &Bundle) -> Self {
         Self {
@@ -216,7 +212,7 @@ impl PolicyFile {
 }
 
 impl Rule {
-    /// Whether the rule's filter covers a tool. A name among the bundle's `own` tools is no alias.
+    /// Whether the rule's filter covers a tool. A name in `own`, the bundle's tools, is not treated as an alias.
     pub(crate) fn covers(&self, tool: &str, own: &BTreeSet<String>) -> bool {
         self.tools.as_ref().is_none_or(|tools| {
             tools

@@ -19,19 +19,17 @@ const CACHED_MAX: usize = 64;
 /// The operator's part of the policy.
 #[derive(Debug, Default)]
 pub struct Settings {
-    /// The operator's rules.
     pub file: PolicyFile,
     /// Whether the submitter of a job may approve its calls.
     pub self_approval: bool,
     /// Whether all tenants are in draft mode.
     pub draft: bool,
-    /// Tenants in draft mode.
     pub draft_tenants: BTreeSet<TenantId>,
     /// Roles and tools that may use an open network in draft mode, as `BUNDLE/NAME`.
     pub draft_safe: BTreeSet<String>,
 }
 
-/// A [`Policy`] whose settings can be replaced. [`Rules`] that it has handed out follow the replacement.
+/// A [`Policy`] whose settings can be replaced. A replacement also applies to [`Rules`] that it returned earlier.
 #[derive(Debug)]
 pub struct LivePolicy {
     current: Arc<Current>,
@@ -41,7 +39,7 @@ pub struct LivePolicy {
 /// Returns whether a tenant is in draft mode for a reason other than the settings.
 pub type DraftSwitch = Box<dyn Fn(&TenantId) -> bool + Send + Sync>;
 
-/// Returns when the data was last restored from a backup.
+/// Returns the time at which the data was last restored from a backup.
 type RestoreTime = Box<dyn Fn() -> Option<Timestamp> + Send + Sync>;
 
 struct Current(
@@ -70,7 +68,7 @@ impl Current {
 }
 
 impl LivePolicy {
-    /// Sets a further source of draft mode.
+    /// Sets an additional source of draft mode.
     pub fn set_draft_switch(&self, switch: DraftSwitch) {
         *self.current.1.write().unwrap_or_else(PoisonError::into_inner) = Some(switch);
     }
@@ -80,7 +78,6 @@ impl LivePolicy {
         *self.current.2.write().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(time));
     }
 
-    /// Creates a policy.
     pub fn new(settings: Settings) -> Self {
         Self {
             current: Arc::new(Current(
@@ -92,7 +89,6 @@ impl LivePolicy {
         }
     }
 
-    /// Returns the current settings.
     pub fn settings(&self) -> Arc<Settings> {
         self.current.get()
     }

@@ -20,22 +20,19 @@ const MESSAGE_CHARS_MAX: usize = 2000;
 pub enum RuleResult {
     /// The rule's `tools` do not include the tool.
     OtherTool,
-    /// Its condition is false.
     NoMatch,
-    /// Its condition is true, or it has none.
+    /// The condition is true, or the rule has none.
     Match,
-    /// Its condition cannot be evaluated, which denies the call.
+    /// The condition cannot be evaluated, which denies the call.
     Failed(String),
 }
 
 /// A rule with its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RuleOutcome<'a> {
-    /// The rule's name.
     pub rule: &'a str,
     /// The rule's decision for calls that it matches.
     pub decision: Decision,
-    /// The result for this call.
     #[serde(flatten)]
     pub result: RuleResult,
 }
@@ -45,11 +42,10 @@ pub struct RuleOutcome<'a> {
 pub struct Explanation<'a> {
     /// The operator's rules, then the bundle's.
     pub rules: Vec<RuleOutcome<'a>>,
-    /// The decision.
     pub ruling: PolicyRuling,
 }
 
-/// The strictest decision so far, with its grounds.
+/// The strictest decision so far, with the rules and the default that led to it.
 struct Tally<'a> {
     decision: Decision,
     rules: Vec<&'a Rule>,
@@ -164,7 +160,7 @@ impl<'a> Tally<'a> {
         if self.rules.is_empty() {
             return PolicyRuling::without_rule(self.decision, self.default.unwrap_or_default());
         }
-        // Reordering a file must not void approvals.
+        // Sort by name, so that reordering a file does not invalidate approvals.
         self.rules.sort_unstable_by_key(|rule| &rule.name);
         let names: Vec<&str> = self.rules.iter().map(|rule| rule.name.as_str()).collect();
         let mut ruling = PolicyRuling {
@@ -178,7 +174,7 @@ impl<'a> Tally<'a> {
         ruling
     }
 
-    /// Applies the strictest terms of all asking rules and defaults, or denies if nobody could meet them.
+    /// Applies the strictest terms of all `ask` rules and defaults, or denies the call if no approvers could meet them.
     fn set_terms(&self, ruling: &mut PolicyRuling) {
         let expiries = self.rules.iter().map(|rule| rule.expires);
         let of_default = self.default.as_ref().map(|_| PolicyRuling::EXPIRES);

@@ -1,15 +1,21 @@
-//! A budget that several nodes share: each node draws a [`Chunk`] from one [`Account`] row, and counts its calls inside that chunk.
+//! Budgets shared by several nodes. Each node allocates a [`Chunk`] from one [`Account`] row, and charges its calls
+//! against that chunk.
 //!
-//! Invariant: in every period, the account's spending plus all chunks is at most the limit. A chunk is not tied to a period, because
-//! its calls may end in the next one. Spending is booked in the periods of the spender's own clock, as in the journals, and a chunk
-//! must also fit the following period, which a node with a faster clock may have started.
+//! Invariant: in every period, the account's spending plus all chunks is at most the limit. A chunk is not tied to a
+//! period, because its calls may end in the next one. As in the journals, spending is booked in the periods of the
+//! spending node's clock. A chunk must also fit the next period, which a node with a faster clock may have started.
 //!
-//! One exchange with the row is: read it; [`Account::settle_departed`] for the holders that are no longer live; read the journals'
-//! sums if [`Chunk::needs_journals`]; [`Chunk::propose`]; compare-and-swap; [`Chunk::confirm`]. After a conflict or an unknown commit
-//! the node starts over. The row holds running totals, so a report that is sent twice counts once.
+//! A node syncs with the row in these steps:
 //!
-//! The chunk of a departed node counts as spent, which makes the account an estimate that is too high. A call is never refused or
-//! lowered because of an estimate: it waits until no call is in flight, and the journals then give the exact sums.
+//! 1. Read the row, and call [`Account::settle_departed`] for each holder that is no longer live.
+//! 2. Read the journals' totals if [`Chunk::needs_journals`].
+//! 3. Call [`Chunk::propose`], compare-and-swap the row, and call [`Chunk::confirm`].
+//!
+//! After a conflict or an unknown commit result, the node starts over. The row holds running totals, so a report that
+//! is sent twice counts once.
+//!
+//! The chunk of a departed node counts as spent, which makes the account an overestimate. A call is never rejected or
+//! reduced because of an estimate: it waits until no call is in flight, when the journals give the exact totals.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -23,32 +29,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::periods::{COUNTED, Cause, Period, Shortage, Spending};
 
-/// A node draws one part in this many of the free budget beyond what its calls need, so that most calls need no exchange.
+/// A node allocates an extra `1 / SPARE_PARTS` of the free budget, so that most calls need no sync.
 const SPARE_PARTS: u64 = 16;
 
 /// The number of ticks after which a busy node reports its spending.
 const REPORT_TICKS: u32 = 4;
 
-/// The maximum number of waiting calls that one exchange draws for.
+/// Maximum number of waiting calls that one sync allocates for.
 const WANTS_MAX: usize = 256;
 
 /// The shared row of one budget.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Account {
-    /// Spending by the start of the period, in the order of [`Period::ALL`]. A missing period is read from the journals.
+    /// Spending, keyed by the start of its period, in the order of [`Period::ALL`]. A missing period is read from the
+    /// journals.
     spent: [BTreeMap<Timestamp, Amount>; 3],
     /// Whether `spent` may be too high.
     is_estimate: bool,
     shares: BTreeMap<NodeId, Share>,
 }
 
-/// A node's part of an account.
+/// A node's share of an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Share {
     /// The total that the node has reported since it started.
     reported: Amount,
-    /// The amount that it may spend and reserve beyond that.
+    /// The amount that the node may spend and reserve beyond `reported`.
     chunk: Amount,
 }
 
@@ -58,7 +65,7 @@ impl Account {
         self.shares.keys().copied().collect()
     }
 
-    /// Books the chunk of a node as spent. The node must have been found departed after the row was read.
+    /// Books a departed node's chunk as spent. The departure must have been detected after the row was read.
     pub fn settle_departed(&mut self, node_id: NodeId) {
         let chunk = self.shares.remove(&node_id).unwrap_or_default().chunk;
         self.is_estimate |= !chunk.is_zero();
@@ -67,7 +74,7 @@ impl Account {
         }
     }
 
-    /// Whether the row is an estimate, and no node has a call in flight.
+    /// Whether the row is an estimate and no node has a call in flight.
     fn may_be_calm(&self) -> bool {
         self.is_estimate && self.shares.values().all(|share| share.chunk.is_zero())
     }
@@ -84,7 +91,7 @@ impl Account {
         spending
     }
 
-    /// Returns the part of a limit that is neither spent nor in a chunk; `None` if the dimension is unlimited.
+    /// Returns the part of the limit that is neither spent nor allocated, or `None` if the dimension is unlimited.
     fn free(&self, budget: &PeriodLimits, now: Timestamp, dimension: Dimension) -> Option<u64> {
         let held = self.shares.values().map(|share| share.chunk.get(dimension));
         let held = held.fold(0, u64::saturating_add);
@@ -97,7 +104,7 @@ impl Account {
         free.min()
     }
 
-    /// Keeps the previous, the current and the next period.
+    /// Drops all periods except the previous, current and next one.
     fn prune(&mut self, now: Timestamp) {
         for (period, spent) in Period::ALL.into_iter().zip(&mut self.spent) {
             spent.retain(|start, _| period.end(*start) >= period.start(now) && *start <= period.end(now));
@@ -105,21 +112,22 @@ impl Account {
     }
 }
 
-/// The journals' sums, and the row that was read before them.
+/// The journals' totals, together with the row that was read before them.
 ///
-/// Reading the journals takes longer than a busy row stays unchanged, so a node that read them again after each conflict would starve.
+/// A busy row changes faster than the journals can be read, so a node that reread them after each conflict would
+/// starve.
 #[derive(Debug, Clone)]
 pub struct Count {
-    /// The row.
     pub account: Account,
-    /// The time whose periods were read.
+    /// The time that selects the periods.
     pub at: Timestamp,
     /// The spending since the start of each period.
     pub sums: [Amount; 3],
 }
 
 impl Count {
-    /// Returns the sums for a later row, by adding what was booked in between; `None` if the journals must be read again.
+    /// Updates the totals for a later version of the row by adding the spending booked in between. Returns `None` if
+    /// the journals must be read again.
     pub fn carried_to(&self, later: &Account, now: Timestamp) -> Option<[Amount; 3]> {
         let is_recounted = self.account.is_estimate && !later.is_estimate;
         if self.at.start_of_hour() != now.start_of_hour() || is_recounted || later.may_be_calm() {
@@ -140,13 +148,13 @@ impl Count {
 /// The reason why a call cannot start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lack {
-    /// It may fit after an exchange, or after another call has ended.
+    /// The call may fit after a sync, or after another call has ended.
     Wait,
-    /// It does not fit the budget, even at this lowered cost.
+    /// The call does not fit the budget, even at this reduced cost.
     Refused(Shortage, Amount),
 }
 
-/// The account's spending as a node last read it, plus the node's own since.
+/// The account's spending as this node last read it, plus the node's own spending since.
 #[derive(Debug, Clone)]
 struct View {
     hour: Timestamp,
@@ -163,7 +171,7 @@ impl View {
         }
     }
 
-    /// Lowers a call to what the budget has left, open reservations aside.
+    /// Reduces a call's worst case to the remaining budget, ignoring open reservations.
     fn fit(&mut self, budget: &PeriodLimits, worst: WorstCase, now: Timestamp) -> Result<Amount, Lack> {
         let spending = &mut self.spending;
         let most = worst.amount.fit(worst.floor, |of| spending.left(budget, now, of));
@@ -177,38 +185,38 @@ impl View {
     }
 }
 
-/// One node's side of a shared budget.
+/// One node's allocation from a shared budget.
 #[derive(Debug, Clone)]
 pub struct Chunk {
     node_id: NodeId,
     budget: PeriodLimits,
     /// The total spent under a budget since the node started.
     total: Amount,
-    /// The hours with spending that may be unreported, each with the value of `total` at its end.
+    /// The hours with possibly unreported spending, each with the value of `total` at its end.
     log: Vec<(Timestamp, Amount)>,
     reserved: Amount,
-    /// The bound on `total` plus `reserved`: the lowest of the stored one and all that were proposed since.
+    /// The limit on `total + reserved`: the minimum of the stored limit and all limits proposed since.
     ceiling: Amount,
     /// The share that was last confirmed.
     stored: Share,
     /// The share that was last proposed, until it is confirmed.
     proposed: Option<Share>,
-    /// `None` until an exchange under the current budget is confirmed.
+    /// `None` until a sync under the current budget is confirmed.
     view: Option<View>,
-    /// The view that the proposed row gives.
+    /// The view that takes effect when the proposed row is confirmed.
     next_view: Option<View>,
-    /// The calls that have found no room since the last exchange.
+    /// The calls that did not fit since the last sync.
     wants: Vec<WorstCase>,
     /// The row as it was last proposed, if that left a call waiting.
     blocked_at: Option<Account>,
-    /// Whether a call has asked since the last tick.
+    /// Whether a call has requested a reservation since the last tick.
     is_used: bool,
-    /// The number of ticks since the last exchange.
+    /// The number of ticks since the last sync.
     ticks: u32,
 }
 
 impl Chunk {
-    /// Returns an empty chunk.
+    /// Creates an empty chunk.
     pub fn new(node_id: NodeId, budget: PeriodLimits) -> Self {
         Self {
             node_id,
@@ -228,7 +236,7 @@ impl Chunk {
         }
     }
 
-    /// Replaces the budget. After a change, no call starts before an exchange has read the journals.
+    /// Replaces the budget. After a change, no call starts until a sync has read the journals.
     pub fn set_budget(&mut self, budget: PeriodLimits) {
         if mem::replace(&mut self.budget, budget) != budget {
             self.view = None;
@@ -237,7 +245,7 @@ impl Chunk {
         }
     }
 
-    /// Reserves the worst case of a call, lowered to what the budget has left, and returns the reserved amount.
+    /// Reserves a call's worst case, reduced to the remaining budget if necessary, and returns the reserved amount.
     pub fn reserve(&mut self, worst: WorstCase, now: Timestamp) -> Result<Amount, Lack> {
         self.is_used = true;
         let room = self.room(worst, now);
@@ -249,7 +257,7 @@ impl Chunk {
         room
     }
 
-    /// Books the cost of a call, and releases its reservation. The waiting calls must then ask again.
+    /// Books a call's cost and releases its reservation. Waiting calls must then retry.
     pub fn settle(&mut self, reserved: Amount, cost: Amount, now: Timestamp) {
         self.wants.clear();
         self.reserved = self.reserved.minus(reserved);
@@ -264,17 +272,17 @@ impl Chunk {
         }
     }
 
-    /// Whether a call waits for an exchange that should be made at once.
+    /// Whether a call is waiting for a sync that should run immediately.
     pub fn is_urgent(&self) -> bool {
         !self.wants.is_empty() && self.blocked_at.is_none()
     }
 
-    /// Whether the row needs no further exchange until a call starts or ends.
+    /// Whether no further sync is needed until a call starts or ends.
     pub fn is_settled(&self) -> bool {
         self.wants.is_empty() && self.proposed.is_none() && self.stored == self.needed()
     }
 
-    /// Advances by one tick, a fraction of a second, and returns whether an exchange is due.
+    /// Advances by one tick (a fraction of a second), and returns whether a sync is due.
     pub fn tick(&mut self) -> bool {
         let is_idle = !mem::take(&mut self.is_used);
         self.ticks = self.ticks.saturating_add(1);
@@ -284,18 +292,18 @@ impl Chunk {
         !self.is_settled() && (is_idle || !self.wants.is_empty() || self.ticks >= REPORT_TICKS)
     }
 
-    /// Whether [`Self::propose`] needs the journals' sums for this row.
+    /// Whether [`Self::propose`] needs the journals' totals for this row.
     pub fn needs_journals(&self, account: &Account, now: Timestamp) -> bool {
         let is_missing = |period| account.spent_at(period, now).is_none();
         self.is_limited()
             && (self.is_new_to(account) || self.is_calm(account) || Period::ALL.into_iter().any(is_missing))
     }
 
-    /// Reports the spending, returns what is unused and draws for the waiting calls. Returns the row to store, or `None` if the
-    /// exchange is over without a write.
+    /// Reports spending, gives back unused budget, and allocates for the waiting calls. Returns the row to store, or
+    /// `None` if the sync ends without a write.
     ///
-    /// `journals` is the spending since the start of each period of `now`, in the order of [`Period::ALL`]. It must be read after the
-    /// row and include every committed frame, or be [carried](Count::carried_to) to the row.
+    /// `journals` is the spending since the start of each period of `now`, in the order of [`Period::ALL`]. It must be
+    /// read after the row and include every committed frame, or be [adjusted](Count::carried_to) to the row.
     pub fn propose(
         &mut self,
         mut account: Account,
@@ -316,7 +324,7 @@ impl Chunk {
         self.ceiling = lowest(self.ceiling, share.reported.plus(share.chunk));
         self.next_view = Some(view);
         self.ticks = 0;
-        // A row that an unconfirmed write has made visible may not be durable yet.
+        // After an unconfirmed write, the visible row may not be durable yet.
         if self.proposed.replace(share).is_none() && account == before && share == self.stored {
             self.confirm();
             return None;
@@ -324,7 +332,7 @@ impl Chunk {
         Some(account)
     }
 
-    /// Notes that the row of the last [`Self::propose`] is stored.
+    /// Confirms that the row from the last [`Self::propose`] has been stored.
     pub fn confirm(&mut self) {
         let Some(share) = self.proposed.take() else { return };
         self.stored = share;
@@ -339,17 +347,17 @@ impl Chunk {
         self.budget != PeriodLimits::default()
     }
 
-    /// Whether the row may lack spending that was made without this budget.
+    /// Whether the row may be missing spending from before this budget applied.
     fn is_new_to(&self, account: &Account) -> bool {
         self.view.is_none() || !account.shares.contains_key(&self.node_id)
     }
 
-    /// Whether a call waits because of an estimate, and no call has been in flight on any node since the previous exchange.
+    /// Whether a call is waiting because of an estimate, and no node has had a call in flight since the previous sync.
     fn is_calm(&self, account: &Account) -> bool {
         account.may_be_calm() && self.blocked_at.as_ref() == Some(account)
     }
 
-    /// Returns the share that covers the calls in flight and no more.
+    /// Returns the minimal share that covers the calls in flight.
     fn needed(&self) -> Share {
         Share {
             reported: self.total,
@@ -377,7 +385,8 @@ impl Chunk {
         fits.then_some(most).ok_or(Lack::Wait)
     }
 
-    /// Takes in the journals' sums. They count calls in flight at their worst case, so they are exact only in a calm account.
+    /// Applies the journals' totals. They count in-flight calls at their worst case, so they are exact only if the
+    /// account is quiescent.
     fn recount(&self, account: &mut Account, journals: [Amount; 3], now: Timestamp) {
         let is_calm = self.is_calm(account);
         let is_new = self.is_new_to(account);
@@ -409,7 +418,7 @@ impl Chunk {
         }
     }
 
-    /// Draws for each waiting call that fits as a whole, so that two nodes never hold half a call each.
+    /// Allocates budget for each waiting call that fits entirely, so that two nodes never hold half a call each.
     fn draw(&mut self, account: &mut Account, view: &mut View, now: Timestamp) -> Share {
         let mut share = self.needed();
         let mut is_blocked = false;
@@ -438,14 +447,14 @@ impl Chunk {
     }
 }
 
-/// Whether an amount fits what is `left` in each limited dimension.
+/// Whether `amount` fits within `left` in each limited dimension.
 fn covers(amount: Amount, left: impl Fn(Dimension) -> Option<u64>) -> bool {
     COUNTED
         .into_iter()
         .all(|of| left(of).is_none_or(|left| amount.get(of) <= left))
 }
 
-/// Returns the lower count of each dimension.
+/// Returns the minimum in each dimension.
 const fn lowest(one: Amount, other: Amount) -> Amount {
     one.minus(one.minus(other))
 }

@@ -1,9 +1,10 @@
-//! At which level the work of a tenant goes on by itself: by how long its agents wait for a place, and by how many of its calls
-//! fail. The figures of other tenants change nothing for it.
+//! Automatic degradation of each tenant, based on how long its agents wait for a slot and how many of its calls fail.
+//! Tenants do not affect each other's level.
 //!
-//! It goes one level up when a limit was reached for a while, and one down when everything was below half of its limit for
-//! twice as long. So a bad moment changes nothing, and figures that swing around a limit do not make the level swing. The way
-//! rejected was to read the level off the figures: it would fall as soon as it helps, and rise again at once.
+//! The level rises by one after a limit has been reached for some time, and falls by one after all metrics have stayed
+//! below half of their limits for twice as long. This hysteresis ignores brief spikes and oscillation around a limit.
+//! The level is not computed directly from the metrics, because it would fall as soon as it helped, and then rise
+//! again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,67 +12,66 @@ use std::time::Duration;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::level::Level;
 
-/// For how long a call counts.
+/// The window over which the error rate is measured.
 const WINDOW: Duration = Duration::from_mins(2);
 
-/// Of fewer calls than this, the share that has failed says nothing.
+/// With fewer calls than this in the window, the error rate counts as zero.
 const CALLS_MIN: u64 = 10;
 
-/// Below this part of its limit a figure is clearly away from it.
+/// The fraction of its limit below which a metric counts as recovered.
 const AWAY: f64 = 0.5;
 
-/// When the work of a tenant goes on with less by itself. Without a limit it never does.
+/// The thresholds at which a tenant is degraded automatically. Without any, it never is.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct DegradeRule {
-    /// How long an agent may wait for a place; above 0.
+    /// The limit on an agent's wait for a slot. Must be positive.
     pub queue_age: Option<Duration>,
-    /// Which share of the calls may fail; above 0.
+    /// The limit on the fraction of calls that fail. Must be positive.
     pub error_rate: Option<f64>,
-    /// For how long a limit must be reached.
+    /// The time for which a limit must be reached before the level rises.
     pub lasting: Duration,
 }
 
-/// Calls of models and tools of one tenant.
+/// Counts of one tenant's model and tool calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Calls {
-    /// Those that have ended.
+    /// All finished calls, including failed ones.
     pub ended: u64,
-    /// Of these, those that have failed.
     pub failed: u64,
 }
 
-/// How a tenant is: for how long it waits for a place, and its calls that have ended since the last look.
+/// A tenant's current wait for a slot, and its calls that finished since the previous sample.
 pub type Figures = (Duration, Calls);
 
-/// Where the figures are.
+/// A tenant's load relative to its limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Reading {
-    /// At a limit, or beyond it.
+    /// At or above a limit.
     Reached,
     /// Between a limit and half of it.
     #[default]
     Near,
-    /// Clearly away from every limit.
+    /// Below half of every limit.
     Away,
 }
 
-/// Finds the levels of all tenants, again and again.
+/// Tracks the degradation levels of all tenants.
 #[derive(Debug, Default)]
 pub struct Regulators(BTreeMap<TenantId, Regulator>);
 
-/// Finds the level of one tenant.
+/// Tracks the degradation level of one tenant.
 #[derive(Debug, Default)]
 struct Regulator {
     level: Level,
     reading: Reading,
-    /// Since when the figures are where they are, or since the level was last changed.
+    /// The time of the last change to the load or the level.
     since: Duration,
-    /// The calls of the window by the moments at which they were told, the oldest first.
+    /// The call counts within the window, with the times of their samples, oldest first.
     seen: VecDeque<(Duration, Calls)>,
 }
 
 impl DegradeRule {
-    /// How near the figures are to their limits: from 1 on, one is reached. Nothing where there is no limit.
+    /// Returns the highest ratio of a metric to its limit, or `None` if there are no limits.
     fn nearness(&self, queue_age: Duration, error_rate: f64) -> Option<f64> {
         let waits = self
             .queue_age
@@ -82,10 +82,11 @@ impl DegradeRule {
 }
 
 impl Regulators {
-    /// Most tenants that are looked at; further ones go on as usual until one of these is at rest.
+    /// Maximum number of tracked tenants. Others are not degraded until a tracked tenant becomes idle.
     pub const TENANTS_MAX: usize = 1000;
 
-    /// The levels that change now. A tenant without figures is at rest. The time never goes back.
+    /// Applies new samples, and returns the levels that changed. A tenant without a sample is treated as idle. `now`
+    /// must not decrease.
     pub fn regulate(
         &mut self,
         rule: &DegradeRule,
@@ -112,7 +113,7 @@ impl Regulators {
 }
 
 impl Regulator {
-    /// The level from now on.
+    /// Applies a sample, and returns the new level.
     fn regulate(&mut self, rule: &DegradeRule, (queue_age, calls): Figures, now: Duration) -> Level {
         let error_rate = self.error_rate(calls, now);
         let Some(nearness) = rule.nearness(queue_age, error_rate) else {
@@ -136,13 +137,13 @@ impl Regulator {
             Reading::Away if lasted >= 2 * rule.lasting => self.level.lower(),
             _ => return self.level,
         };
-        // The next step takes as long again.
+        // Restart the timer for the next level change.
         self.level = level;
         self.since = now;
         level
     }
 
-    /// The share of the calls in the window that has failed.
+    /// Adds `calls` to the window, and returns the fraction of its calls that failed.
     fn error_rate(&mut self, calls: Calls, now: Duration) -> f64 {
         if calls.ended > 0 {
             self.seen.push_back((now, calls));
@@ -157,7 +158,7 @@ impl Regulator {
         failed as f64 / ended as f64
     }
 
-    /// Whether a new one would find the same from now on.
+    /// Whether this is equivalent to a new regulator, and can be dropped.
     fn is_at_rest(&self) -> bool {
         self.level == Level::Usual && self.reading != Reading::Reached && self.seen.is_empty()
     }

@@ -1,52 +1,51 @@
-//! The text of an API key: `anthill_KIND_ID_SECRET_CHECKSUM`.
+//! The format of an API key: `anthill_KIND_ID_SECRET_CHECKSUM`.
 //!
-//! Each part has its reader. The kind tells a person what was found in a log or a repository. The id names the key in
-//! lists and is no secret. The checksum tells a typing error from a key that does not hold, and costs no look-up. All of
-//! it is letters and digits, so that a double click marks the whole key.
+//! The kind identifies a key that is found in a log or repository. The id names the key in lists and is not secret. The
+//! checksum distinguishes a typo from an invalid key without a lookup. All parts are alphanumeric, so that a double
+//! click selects the whole key.
 //!
-//! Of the text only a hash is kept. A slow one, as for passwords, was rejected: 160 random bits are guessed by no machine.
+//! Only a hash of the key is stored. A slow password hash is unnecessary, because 160 random bits cannot be guessed.
 
-/// The first part, by which scanners of repositories know these keys.
+/// The prefix by which secret scanners recognize these keys.
 const PREFIX: &str = "anthill";
 
-/// The kind of a key that may do everything.
+/// The kind of a key with all permissions.
 const ADMIN: &str = "admin";
 
 /// The kind of every other key.
 const USER: &str = "user";
 
-/// Letters of an id: some 2^47 ids, so that two keys do not meet.
+/// Length of an id. About 2^47 possible ids make collisions unlikely.
 const ID_LETTERS: usize = 8;
 
-/// Letters of a secret, which hold 160 bits.
+/// Length of a secret, which encodes 160 bits.
 const SECRET_LETTERS: usize = 27;
 
-/// Letters of a checksum, which hold its 32 bits.
+/// Length of a checksum, which encodes 32 bits.
 const CHECKSUM_LETTERS: usize = 6;
 
-/// Letters that one random number of 128 bits fills.
+/// The number of characters generated from one random 128-bit number.
 const DRAWN_LETTERS: usize = 21;
 
-/// Base 62, in the order of ASCII.
+/// Base 62, in ASCII order.
 const ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// What the hash of a key is for, so that no hash made elsewhere is taken for one.
+/// The context string for domain separation of key hashes.
 const HASHED_FOR: &str = "anthill 2026 api key";
 
-/// A text that has not the form of a key, or of which a letter is wrong. It says nothing of the text, which may be most of
-/// a key.
+/// The error for a malformed key or a wrong checksum. It omits the input, which may be most of a valid key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid API key: expected `anthill_KIND_ID_SECRET_CHECKSUM`, as shown when the key was created")]
 pub struct KeyTextError;
 
-/// What a key is found and checked by.
+/// The data by which a key is looked up and verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyParts {
-    /// Its name among the keys; no secret.
+    /// The key's public identifier.
     pub id: String,
-    /// Whether its text says that it is an admin's.
+    /// Whether the key's kind is `admin`.
     pub is_admin: bool,
-    /// The hash of the whole text. It compares in constant time.
+    /// The hash of the whole key. Comparison is constant-time.
     pub hash: blake3::Hash,
 }
 
@@ -60,11 +59,11 @@ impl KeyParts {
     }
 }
 
-/// The text of a key, to make and to read.
+/// Generates and parses API keys.
 pub struct KeyText;
 
 impl KeyText {
-    /// A new key of these random numbers: its text, which is told once, and what is kept of it.
+    /// Generates a key from `random`. Returns its text, which is shown only once, and the parts to store.
     pub fn make(is_admin: bool, random: [u128; 2]) -> (String, KeyParts) {
         let [first, second] = random;
         let drawn =
@@ -77,7 +76,7 @@ impl KeyText {
         (text, parts)
     }
 
-    /// The parts of a text that is a key, whether it holds or not.
+    /// Parses a key and verifies its checksum. Does not check that the key exists or is still valid.
     pub fn read(text: &str) -> Result<KeyParts, KeyTextError> {
         let (body, sum) = text.rsplit_once('_').ok_or(KeyTextError)?;
         if sum != checksum(body) {
@@ -95,7 +94,7 @@ impl KeyText {
     }
 }
 
-/// The lowest digits of a number in base 62.
+/// Returns the `count` least significant base-62 digits of `number`.
 fn letters(mut number: u128, count: usize) -> String {
     let mut letters = String::with_capacity(count);
     for _ in 0..count {

@@ -1,7 +1,8 @@
-//! A node's lease: when to renew it, until when to trust it, and whose lease to expire.
+//! Node leases: when a node renews its lease, how long it may rely on it, and when it expires a peer's.
 //!
-//! All times are readings of the node's own monotonic clock. A renewal is trusted from the moment it was *sent*, and a peer is observed
-//! from the moment its count was *received*. So a node has stopped trusting its lease before any other node can expire it.
+//! All times come from the node's own monotonic clock. A renewal counts from the moment it was *sent*, and a peer's
+//! silence from the moment its renewal count was *received*. A node therefore stops trusting its lease before any other
+//! node can expire it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::cluster::{Departure, NodeCard, Poll, Polled, Renewal};
 
-/// The pause between the polls of an idle node, unless its lease is very short.
+/// The polling interval of an idle node, unless its lease is very short.
 const INTERVAL: Duration = Duration::from_millis(300);
 
 /// Returns the control version of a cluster.
@@ -22,22 +23,22 @@ pub fn is_applied_everywhere(polled: &Polled, version: u64) -> bool {
     control_version(polled) >= version && polled.nodes.iter().all(|node| node.applied >= version)
 }
 
-/// A poll and its result.
+/// A successful poll and its result.
 #[derive(Debug, Clone, Copy)]
 pub struct Contact<'a> {
     /// The request.
     pub poll: Poll,
-    /// A time before the request was sent.
+    /// A time no later than when the request was sent.
     pub sent: Duration,
-    /// A time after the response arrived.
+    /// A time no earlier than when the response arrived.
     pub received: Duration,
     /// The response.
     pub polled: &'a Polled,
-    /// The cards of the nodes, which state their lease periods.
+    /// The descriptions of the nodes, which include their lease periods.
     pub cards: &'a BTreeMap<NodeId, NodeCard>,
 }
 
-/// The lease of one node, and its observation of the others.
+/// A node's own lease, and its view of its peers' leases.
 #[derive(Debug, Clone)]
 pub struct NodeLease {
     node_id: NodeId,
@@ -46,25 +47,26 @@ pub struct NodeLease {
     renewed: Option<(Renewal, Duration)>,
     applied: u64,
     trusted_until: Duration,
-    /// The end of trust that takes effect once this control version is applied.
+    /// A control version, and the value of `trusted_until` that takes effect once it is applied.
     pending: Option<(u64, Duration)>,
     is_over: bool,
     received: Duration,
     peers: BTreeMap<NodeId, Observation>,
 }
 
-/// The time for which a peer has not renewed.
+/// Tracks the time since a peer last renewed its lease.
 #[derive(Debug, Clone, Copy)]
 struct Observation {
     renewals: u64,
     period: Duration,
     silence: Duration,
-    /// Whether a gap has restarted it. Only the first does, or slow polls would prevent a failover.
+    /// Whether a gap between polls has reset `silence`. Only the first gap does, or slow polls would prevent a
+    /// failover.
     has_restarted: bool,
 }
 
 impl NodeLease {
-    /// Returns the lease of a node that has joined and not yet polled.
+    /// Creates the lease of a node that has joined but not yet polled.
     pub const fn new(node_id: NodeId, period: Duration) -> Self {
         Self {
             node_id,
@@ -79,7 +81,7 @@ impl NodeLease {
         }
     }
 
-    /// Returns the longest pause between two polls.
+    /// Returns the maximum interval between two polls.
     pub fn interval(&self) -> Duration {
         INTERVAL.min(self.period / 4)
     }
@@ -97,7 +99,7 @@ impl NodeLease {
         }
     }
 
-    /// Takes in a successful poll, and returns the nodes to expire.
+    /// Handles a successful poll, and returns the nodes to expire.
     pub fn on_contact(&mut self, contact: Contact<'_>) -> Vec<(NodeId, Departure)> {
         let nodes = &contact.polled.nodes;
         if self.is_over || nodes.iter().all(|node| node.node_id != self.node_id) {
@@ -106,11 +108,11 @@ impl NodeLease {
         }
         if let Some(renewal) = contact.poll.renewal {
             self.renewed = Some((renewal, contact.sent));
-            // The margin covers clocks that run at different rates, and the time between a check and the call that it allows.
+            // The margin covers clock drift, and the time between a check and the call that it allows.
             let until = contact.sent + self.period.saturating_sub(self.period / 10);
             match control_version(contact.polled) {
                 version if version <= self.applied => self.trusted_until = self.trusted_until.max(until),
-                // The oldest is kept, so that a stream of changes cannot starve the node.
+                // Keep the oldest pending version, so that a stream of changes cannot starve the node.
                 version if self.pending.is_some_and(|(older, _)| older < version) => {}
                 version => self.pending = Some((version, until)),
             }
@@ -122,13 +124,13 @@ impl NodeLease {
             .collect()
     }
 
-    /// Takes in a failed poll. Trust is neither extended nor ended, and every peer gets a whole period again.
+    /// Handles a failed poll. The lease's validity is unchanged, and every peer gets a full period again.
     pub fn on_failure(&mut self) {
         self.renewed = None;
         self.peers.clear();
     }
 
-    /// Notes that the node has applied a control version.
+    /// Records that the node has applied a control version.
     pub fn on_applied(&mut self, version: u64) {
         self.applied = version;
         if let Some((_, until)) = self.pending.take_if(|(needed, _)| *needed <= version) {
@@ -136,7 +138,7 @@ impl NodeLease {
         }
     }
 
-    /// Ends the lease for good.
+    /// Ends the lease permanently.
     pub fn end(&mut self) {
         self.is_over = true;
         self.trusted_until = Duration::ZERO;
@@ -148,7 +150,7 @@ impl NodeLease {
         self.is_over
     }
 
-    /// Returns the time before which the node may start calls.
+    /// Returns the time until which the node may start calls.
     pub const fn trusted_until(&self) -> Duration {
         self.trusted_until
     }
@@ -181,7 +183,7 @@ impl NodeLease {
                 let is_gap = elapsed > peer.period / 2;
                 peer.has_restarted = last.has_restarted || is_gap;
                 if last.has_restarted || !is_gap {
-                    // Most of a slow poll may have been a short outage.
+                    // Cap the increment, because a slow poll may have been mostly a short outage.
                     peer.silence = last.silence + elapsed.min(peer.period / 4);
                 }
             }

@@ -1,14 +1,14 @@
-//! The budget of one job: what its tasks have spent, and what is set aside for steps under way.
+//! The budget of one job: the spending of its tasks, and the reservations of steps in flight.
 //!
-//! Before a step its worst case is reserved; afterwards the actual cost is committed and the rest comes back. In the
-//! job and in each task `committed + reserved <= limit` holds at every instant (invariant I8), with one exception that
-//! is recorded: facts. An actual may exceed its reservation where a provider does not enforce the cap
-//! ([`Ledger::overrun`]), and what a journal says has happened is booked even where the limits have been lowered since.
+//! A step's worst case is reserved before it runs. Afterwards its actual cost is committed and the rest is released. In
+//! the job and in each task, `committed + reserved <= limit` always holds (invariant I8), except for costs that have
+//! already been incurred, whose excess is tracked. An actual cost may exceed its reservation if a provider does not
+//! enforce the cap ([`Ledger::overrun`]), and journaled amounts are booked even if the limits have since been lowered.
 //!
-//! A reservation belongs to a step, not to an attempt: the next attempt at an unfinished step finds its reservation
-//! and takes nothing more. The choice rejected was a handle that gives the amount back when it is dropped; a crash
-//! drops every handle, and a crash is what reservations exist for. Where an agent or its process has died after the model
-//! was asked, the step may have cost its money already, and the next attempt asks for it again ([`Ledger::lose`]).
+//! A reservation belongs to a step rather than an attempt, so the next attempt at an unfinished step reuses it.
+//! Reservations are not RAII guards, because a crash would drop them, and their purpose is to survive crashes. If an
+//! agent or its process dies after a request was sent, the step may already have been billed, so the next attempt
+//! reserves its cost again ([`Ledger::lose`]).
 
 mod account;
 
@@ -19,54 +19,50 @@ use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use serde::{Deserialize, Serialize};
 
-/// What a job and its tasks may spend, did spend, and have set aside.
+/// The limits, spending and reservations of a job and its tasks.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Ledger {
     job: Account,
     tasks: BTreeMap<TaskId, Account>,
     held: BTreeMap<StepId, Held>,
-    /// Committed on the job alone, on no task's account.
+    /// The amount charged to the job but to no task.
     taskless: Amount,
     overrun: Amount,
 }
 
-/// A reservation.
+/// A step's reservation.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Held {
     task_id: TaskId,
     amount: Amount,
-    /// Whether its model was asked, so that it may be spent.
+    /// Whether the model request has been sent, so that the amount may already be spent.
     #[serde(default)]
     is_asked: bool,
 }
 
-/// How a wish to reserve was met. Only [`Reserved::Again`] needs no new line in the journal.
+/// The result of a successful reservation. Only [`Reserved::Again`] needs no new journal event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reserved {
-    /// Set aside now.
+    /// A new reservation was made.
     Fresh,
-    /// The step held a smaller reservation; it was raised to this amount.
+    /// The step's smaller reservation was raised to this amount.
     Raised(Amount),
-    /// The step holds at least as much already; nothing was taken.
+    /// The step's existing reservation already suffices.
     Again,
 }
 
-/// A limit that is in the way.
+/// The error when an amount would exceed a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the budget of the {owner} does not have enough {dimension} left")]
 pub struct Refusal {
-    /// What there is not enough of.
     pub dimension: Dimension,
-    /// Whose limit it is.
     pub owner: LimitOwner,
 }
 
-/// Whose limit something meets. The job's is asked first: a task cannot have what its job has not.
+/// The scope of a limit. The job's limit is checked before the task's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitOwner {
-    /// The whole job's.
     Job,
-    /// One task's share.
     Task,
 }
 
@@ -79,28 +75,28 @@ impl std::fmt::Display for LimitOwner {
     }
 }
 
-/// A ledger that contradicts itself: a defect, never a refusal.
+/// A violated ledger invariant, which always indicates a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Broken {
-    /// The job stands above a limit, and no fact explains it.
+    /// The job exceeds a limit by more than incurred costs explain.
     #[error("the job is above its limit of {0}")]
     JobAboveLimit(Dimension),
-    /// A task stands above a limit, and no fact explains it.
+    /// A task exceeds a limit by more than incurred costs explain.
     #[error("{0} is above its limit of {1}")]
     TaskAboveLimit(TaskId, Dimension),
-    /// What the job has reserved is not what its steps hold.
+    /// The job's reserved total differs from the sum of its steps' reservations.
     #[error("the job's reserved amount does not match the reservations of its steps")]
     JobReserved,
-    /// What a task has reserved is not what its steps hold.
+    /// A task's reserved total differs from the sum of its steps' reservations.
     #[error("the reserved amount of {0} does not match the reservations of its steps")]
     TaskReserved(TaskId),
-    /// What the job has committed is not what its tasks and its own charges add up to.
+    /// The job's committed total differs from the sum of its tasks' and its own charges.
     #[error("the job's committed amount does not match the sum of its tasks and its own charges")]
     JobCommitted,
 }
 
 impl Ledger {
-    /// An empty ledger of a job with these limits.
+    /// Creates an empty ledger for a job with these limits.
     pub fn new(limits: Limits) -> Self {
         Self {
             job: Account::new(limits),
@@ -111,8 +107,8 @@ impl Ledger {
         }
     }
 
-    /// Raises the job's limits to the given ones. A limit that is not given, or given lower, stays; a dimension
-    /// without a limit stays without.
+    /// Raises the job's limits to `limits`. Missing or lower values are ignored, and unlimited dimensions stay
+    /// unlimited.
     pub fn set_limits(&mut self, limits: Limits) {
         let raised = account::raised(self.job.limits(), &limits);
         self.job.set_limits(raised);
@@ -123,24 +119,23 @@ impl Ledger {
         *self.job.limits()
     }
 
-    /// Replaces the job's limits, also with lower ones.
+    /// Replaces the job's limits, even with lower ones.
     pub fn replace_limits(&mut self, limits: Limits) {
         self.job.set_limits(limits);
     }
 
-    /// Gives a task limits of its own; a known task gets these instead of its former ones. A task that is never
-    /// opened is bound by the job's limits only.
+    /// Sets a task's own limits, replacing any earlier ones. A task that is never opened is subject only to the job's
+    /// limits.
     pub fn open_task(&mut self, task_id: TaskId, limits: Limits) {
         self.task(task_id).set_limits(limits);
     }
 
-    /// Sets the worst case of a step aside, in the job and in the task, or refuses and changes nothing.
+    /// Reserves a step's worst case in both the job and the task. On error, nothing changes.
     ///
-    /// A step that holds a reservation already keeps it; only where the wish is larger is the difference checked and
-    /// taken.
+    /// If the step already has a reservation, only the increase is checked and reserved.
     ///
     /// # Panics
-    /// When the step holds a reservation of another task: ids of steps derive from their task's.
+    /// Panics if the step has a reservation under another task. Step ids are derived from their task's id.
     pub fn reserve(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) -> Result<Reserved, Refusal> {
         let Some(kept) = self.reservation(task_id, step_id) else {
             self.take(task_id, step_id, amount, amount)?;
@@ -155,22 +150,22 @@ impl Ledger {
         Ok(Reserved::Raised(whole))
     }
 
-    /// Sets aside what the journal says is set aside for a step, whatever the limits are today. Never refuses: the
-    /// money may have been promised to a provider already. A step that holds a reservation keeps the larger counts.
+    /// Restores a journaled reservation regardless of the current limits, because a provider may already have been
+    /// called. If the step has a reservation, the larger amount in each dimension applies.
     ///
     /// # Panics
-    /// As [`Ledger::reserve`].
+    /// See [`Ledger::reserve`].
     pub fn adopt(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) {
         let kept = self.reservation(task_id, step_id).unwrap_or(Amount::ZERO);
-        // A sum that saturates could not be given back exactly, so nothing is taken beyond the largest number.
+        // Cap the amount so that the sum cannot saturate, or it could not be released exactly.
         let missing = account::least(amount.minus(kept), account::headroom(self.job.reserved()));
         self.job.adopt(missing);
         self.task(task_id).adopt(missing);
         self.keep(task_id, step_id, kept.plus(missing));
     }
 
-    /// Commits what a step did cost and gives the rest of its reservation back. A cost above the reservation is
-    /// committed as well and recorded as overrun. A step without a reservation changes nothing.
+    /// Commits a step's actual cost and releases the rest of its reservation. Any excess is also committed, and
+    /// recorded as overrun. Does nothing if the step has no reservation.
     pub fn settle(&mut self, step_id: StepId, actual: Amount) {
         let Some(Held { task_id, amount, .. }) = self.held.remove(&step_id) else {
             return;
@@ -180,20 +175,20 @@ impl Ledger {
         self.task(task_id).settle(amount, actual);
     }
 
-    /// Takes in that the model of a step is asked: what is set aside may be spent from now on.
+    /// Records that a step's model request is being sent, so its reservation may be spent from now on.
     pub fn ask(&mut self, step_id: StepId) {
         if let Some(held) = self.held.get_mut(&step_id) {
             held.is_asked = true;
         }
     }
 
-    /// Whether the model of a step was asked, and its end is not known.
+    /// Whether a step's model request was sent and its outcome is still unknown.
     pub fn is_asked(&self, step_id: StepId) -> bool {
         self.held.get(&step_id).is_some_and(|held| held.is_asked)
     }
 
-    /// Commits what a step may have cost whose end is not known. The step keeps the rest of its reservation, and asks for this
-    /// much again when it is taken anew. One without a reservation changes nothing.
+    /// Commits the possible cost of a step whose outcome is unknown. The step keeps the rest of its reservation, and
+    /// must reserve this amount again when it is retried. Does nothing if the step has no reservation.
     pub fn lose(&mut self, step_id: StepId, cost: Amount) {
         let Some(held) = self.held.get_mut(&step_id) else {
             return;
@@ -206,7 +201,7 @@ impl Ledger {
         self.task(task_id).settle(lost, cost);
     }
 
-    /// Gives a reservation back unused. A step without one changes nothing.
+    /// Releases a step's unused reservation, if it has one.
     pub fn release(&mut self, step_id: StepId) {
         let Some(Held { task_id, amount, .. }) = self.held.remove(&step_id) else {
             return;
@@ -215,7 +210,7 @@ impl Ledger {
         self.task(task_id).release(amount);
     }
 
-    /// Commits a cost that has no reservation, such as an agent that starts, or refuses and changes nothing.
+    /// Commits a cost without a reservation, such as the start of an agent. On error, nothing changes.
     pub fn charge(&mut self, task_id: Option<TaskId>, amount: Amount) -> Result<(), Refusal> {
         self.room(task_id, &amount)?;
         self.job.commit(amount);
@@ -226,45 +221,45 @@ impl Ledger {
         Ok(())
     }
 
-    /// Commits a cost that has happened, such as the wall time of an earlier run, whatever the limits.
+    /// Commits an incurred cost regardless of the limits, such as the wall time of an earlier run.
     pub fn charge_unchecked(&mut self, amount: Amount) {
         self.job.book(amount);
         self.taskless = self.taskless.plus(amount);
     }
 
-    /// What the job has spent.
+    /// Returns the job's total spending.
     pub fn committed(&self) -> Amount {
         self.job.committed()
     }
 
-    /// What is set aside for steps under way.
+    /// Returns the total reserved for steps in flight.
     pub fn reserved(&self) -> Amount {
         self.job.reserved()
     }
 
-    /// What a task has spent.
+    /// Returns a task's total spending.
     pub fn task_committed(&self, task_id: TaskId) -> Amount {
         self.tasks.get(&task_id).map_or(Amount::ZERO, Account::committed)
     }
 
-    /// What a task has set aside for its steps under way.
+    /// Returns the total reserved for a task's steps in flight.
     pub fn task_reserved(&self, task_id: TaskId) -> Amount {
         self.tasks.get(&task_id).map_or(Amount::ZERO, Account::reserved)
     }
 
-    /// By how much actual costs exceeded their reservations, in sum.
+    /// Returns the total by which actual costs exceeded their reservations.
     pub const fn overrun(&self) -> Amount {
         self.overrun
     }
 
-    /// Every reservation that is neither settled nor released, in the order of the steps' ids.
+    /// Returns all open reservations, ordered by step id.
     pub fn outstanding(&self) -> impl Iterator<Item = (TaskId, StepId, Amount)> + '_ {
         self.held
             .iter()
             .map(|(step_id, held)| (held.task_id, *step_id, held.amount))
     }
 
-    /// Whether something is set aside for a step.
+    /// Whether a step has a reservation.
     pub fn holds(&self, step_id: StepId) -> bool {
         self.held.contains_key(&step_id)
     }
@@ -274,24 +269,24 @@ impl Ledger {
         self.held.get(&step_id).map_or(Amount::ZERO, |held| held.amount)
     }
 
-    /// Whether as much as this is set aside for a step.
+    /// Whether at least `amount` is reserved for a step.
     pub fn covers(&self, step_id: StepId, amount: Amount) -> bool {
         let held = self.held.get(&step_id);
         held.is_some_and(|held| amount.minus(held.amount).is_zero())
     }
 
-    /// What the job can still take in one dimension; `None` where it has no limit.
+    /// Returns the job's remaining budget in one dimension, or `None` if it is unlimited.
     pub fn left(&self, dimension: Dimension) -> Option<u64> {
         self.job.left(dimension)
     }
 
-    /// What a task can still take of its own share in one dimension; `None` where it has no limit.
+    /// Returns a task's remaining budget in one dimension, or `None` if the task has no such limit of its own.
     pub fn task_left(&self, task_id: TaskId, dimension: Dimension) -> Option<u64> {
         self.tasks.get(&task_id)?.left(dimension)
     }
 
-    /// Whether the ledger agrees with itself: no scope is above a limit without a fact that explains it, what is
-    /// reserved is what the steps hold, and what is committed is what tasks and job were charged.
+    /// Checks the invariants: no scope exceeds a limit by more than incurred costs explain, and the reserved and
+    /// committed totals match their parts.
     pub fn check(&self) -> Result<(), Broken> {
         if let Some(dimension) = self.job.excess() {
             return Err(Broken::JobAboveLimit(dimension));
@@ -320,14 +315,14 @@ impl Ledger {
         Ok(())
     }
 
-    /// What a step holds.
+    /// Returns a step's reserved amount. Panics if it belongs to another task.
     fn reservation(&self, task_id: TaskId, step_id: StepId) -> Option<Amount> {
         let held = self.held.get(&step_id)?;
         assert_eq!(held.task_id, task_id, "a step belongs to one task");
         Some(held.amount)
     }
 
-    /// Takes `extra` from job and task, so that the step holds `whole`.
+    /// Reserves `extra` in the job and the task, bringing the step's reservation to `whole`.
     fn take(
         &mut self,
         task_id: TaskId,
@@ -342,7 +337,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Notes that a step holds this much. Its model is asked after that.
+    /// Stores a step's reservation, and marks its request as not yet sent.
     fn keep(&mut self, task_id: TaskId, step_id: StepId, amount: Amount) {
         let held = Held {
             task_id,
@@ -352,7 +347,7 @@ impl Ledger {
         self.held.insert(step_id, held);
     }
 
-    /// Whether job and task have room for a wish.
+    /// Checks that both the job and the task can afford `wish`.
     fn room(&self, task_id: Option<TaskId>, wish: &Amount) -> Result<(), Refusal> {
         let refuse = |owner| move |dimension| Err(Refusal { dimension, owner });
         self.job.lacks(wish).map_or(Ok(()), refuse(LimitOwner::Job))?;
@@ -362,7 +357,7 @@ impl Ledger {
             .map_or(Ok(()), refuse(LimitOwner::Task))
     }
 
-    /// The account of a task, opened without limits where it is new.
+    /// Returns a task's account, creating one without limits if necessary.
     fn task(&mut self, task_id: TaskId) -> &mut Account {
         self.tasks.entry(task_id).or_default()
     }

@@ -1,7 +1,8 @@
-//! Pure decisions on budgets, fair scheduling, degradation, rollouts and the form of API keys. Policy files for tool calls are in `rules`.
+//! Pure decision logic for budgets, fair scheduling, degradation, node leases, rollouts and the format of API keys.
 //!
-//! It has no clock or randomness, so a resumed lead and a simulated one decide alike. Budgets are not an actor, because the lead is
-//! already the journal's single writer, and a second owner of the sums could disagree with it.
+//! This crate has no clock or randomness, so a resumed lead and a simulated one make the same decisions. Budgets are
+//! not an actor, because the lead is already the journal's single writer, and a second owner of the totals could
+//! disagree with it.
 //!
 //! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 

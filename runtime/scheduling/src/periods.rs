@@ -1,70 +1,67 @@
-//! What may be spent within an hour, a day and a month of UTC: whether one more call fits beside what was spent and what calls
-//! under way may cost.
+//! Hourly, daily and monthly budgets in UTC: decides whether another call fits, given past spending and the calls in
+//! flight.
 //!
-//! Periods are those of the calendar, as bills have them. A window that slides was rejected: nothing could say when work goes
-//! on, for it would go on a little with every minute. A call counts in the periods in which it ends; until then its worst case
-//! is set aside in all of them, also across midnight, so that no period ends above its limit.
+//! Periods follow the calendar, as bills do. A sliding window is not used, because budget would trickle back every
+//! minute, leaving no definite time at which work resumes. A call is charged to the periods in which it ends. Until
+//! then its worst case is reserved in all periods, even across midnight, so that no period ends above its limit.
 
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use anthill_contracts::ports::clock::Timestamp;
 pub use anthill_contracts::ports::operations::Period;
 use anthill_contracts::ports::operations::PeriodLimits;
 
-/// What is counted over several jobs.
+/// The dimensions that are limited across jobs.
 pub(crate) const COUNTED: [Dimension; 3] = [Dimension::Usd, Dimension::TokensIn, Dimension::TokensOut];
 
-/// Why a call does not fit into a budget. The greatest of several is the one that lasts longest.
+/// The reason why a call does not fit a budget. In the derived order, the longest-lasting shortage is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
-    /// What is in its way.
     pub cause: Cause,
-    /// When the period is over.
+    /// The end of the period.
     pub until: Timestamp,
-    /// The period.
     pub period: Period,
-    /// What there is not enough of.
     pub dimension: Dimension,
     /// The limit, in the unit of [`Amount`].
     pub limit: u64,
-    /// What is spent of it.
+    /// The amount spent in the period.
     pub spent: u64,
 }
 
-/// What is in the way of a call.
+/// The cause of a shortage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// What calls under way may cost: when they have ended, it may fit.
+    /// Reservations of calls in flight. The call may fit once they end.
     Reserved,
-    /// What was spent: it may fit in the next period.
+    /// Past spending. The call may fit in the next period.
     Spent,
-    /// The limit itself: it never fits.
+    /// The limit itself. The call can never fit.
     Limit,
 }
 
-/// What was spent in the current periods, and what is set aside for calls under way.
+/// The spending in the current periods, and the reservations of calls in flight.
 #[derive(Debug, Clone, Default)]
 pub struct Spending {
-    /// The start of each period with what was spent since, in the order of [`Period::ALL`].
+    /// The start of each period and the spending since then, in the order of [`Period::ALL`].
     spent: [(Timestamp, Amount); 3],
     reserved: Amount,
 }
 
 impl Spending {
-    /// Adds what was spent before, since the start of the period in which `now` lies.
+    /// Adds earlier spending to the period that contains `now`.
     pub fn add(&mut self, period: Period, now: Timestamp, amount: Amount) {
         self.turn_to(now);
         let (_, spent) = &mut self.spent[period as usize];
         *spent = spent.plus(amount);
     }
 
-    /// What was spent in the period in which `now` lies.
+    /// Returns the spending in the period that contains `now`.
     pub fn spent(&mut self, period: Period, now: Timestamp) -> Amount {
         self.turn_to(now);
         self.spent[period as usize].1
     }
 
-    /// Why a call that may cost this much does not fit into a budget now; nothing where it does. What a call does not need
-    /// is not in its way, however much of it was spent.
+    /// Returns the reason why a call that may cost `worst` does not fit the budget now, or `None` if it fits.
+    /// Dimensions that the call does not use are ignored.
     pub fn shortage(&mut self, budget: &PeriodLimits, now: Timestamp, worst: Amount) -> Option<Shortage> {
         self.turn_to(now);
         let mut found: Option<Shortage> = None;
@@ -88,7 +85,8 @@ impl Spending {
         found
     }
 
-    /// Returns the least that any period has left in a dimension, open reservations aside; `None` if none limits it.
+    /// Returns the smallest remaining budget of any period in a dimension, ignoring open reservations, or `None` if it
+    /// is unlimited.
     pub fn left(&mut self, budget: &PeriodLimits, now: Timestamp, dimension: Dimension) -> Option<u64> {
         let left = Period::ALL.into_iter().filter_map(|period| {
             let limit = period.limits(budget).get(dimension)?;
@@ -97,12 +95,12 @@ impl Spending {
         left.min()
     }
 
-    /// Sets aside what a call may cost.
+    /// Reserves a call's worst-case cost.
     pub fn reserve(&mut self, worst: Amount) {
         self.reserved = self.reserved.plus(worst);
     }
 
-    /// Books what a call has cost, and gives back what was set aside for it.
+    /// Books a call's cost and releases its reservation.
     pub fn settle(&mut self, reserved: Amount, cost: Amount, now: Timestamp) {
         self.turn_to(now);
         self.reserved = self.reserved.minus(reserved);
@@ -111,7 +109,7 @@ impl Spending {
         }
     }
 
-    /// Begins the periods anew that are over. A clock that is set back begins none.
+    /// Resets the periods that have ended. A clock that is set back resets none.
     fn turn_to(&mut self, now: Timestamp) {
         for (period, spent) in Period::ALL.into_iter().zip(&mut self.spent) {
             let start = period.start(now);
@@ -122,8 +120,8 @@ impl Spending {
     }
 }
 
-/// The first period of whose budget nine tenths are spent, and of what: the next call may be refused, because it could cost
-/// more than is left. The amounts are those of [`Period::ALL`].
+/// Returns the first period and dimension in which 90% of the budget is spent. The next call may then be rejected,
+/// because its worst case could exceed the rest. `amounts` is in the order of [`Period::ALL`].
 pub fn nearly_spent(budget: &PeriodLimits, amounts: [&Amount; 3]) -> Option<(Period, Dimension)> {
     Period::ALL.into_iter().zip(amounts).find_map(|(period, spent)| {
         let is_near = |dimension: &Dimension| {
@@ -134,7 +132,7 @@ pub fn nearly_spent(budget: &PeriodLimits, amounts: [&Amount; 3]) -> Option<(Per
     })
 }
 
-/// The share that is spent of the budget for a period: that of the dimension of which least is left, and 0 where none is limited.
+/// Returns the fraction of a period's budget that is spent in its most used dimension, or 0 if none is limited.
 pub fn share_spent(limits: &Limits, spent: &Amount) -> f64 {
     let share = |dimension| {
         let limit = limits.get(dimension)?;
@@ -143,7 +141,7 @@ pub fn share_spent(limits: &Limits, spent: &Amount) -> f64 {
     COUNTED.into_iter().filter_map(share).fold(0.0, f64::max)
 }
 
-/// What keeps a call from fitting below a limit, beside what was spent and what is reserved.
+/// Returns the reason why `worst` does not fit within `limit` on top of `spent` and `reserved`, or `None` if it fits.
 const fn cause(limit: u64, [worst, spent, reserved]: [u64; 3]) -> Option<Cause> {
     let with_spent = worst.saturating_add(spent);
     if worst == 0 || with_spent.saturating_add(reserved) <= limit {

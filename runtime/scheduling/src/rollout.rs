@@ -1,4 +1,4 @@
-//! The course of a rollout: which version a job gets, when the next stage starts, and when the candidate is rolled back.
+//! The rollout state machine, which assigns versions to jobs, advances stages and rolls back the candidate.
 
 use std::collections::VecDeque;
 
@@ -14,42 +14,44 @@ use serde::{Deserialize, Serialize};
 
 mod sequential;
 
-/// Maximum number of steps, and of tenants that come first.
+/// Maximum number of tenants in the tenant stage.
 const LISTED_MAX: usize = 100;
-/// Number of counted jobs that are remembered, so that one which is resumed and ends again counts once.
+/// The number of counted jobs to remember, so that a job that resumes and ends again counts only once.
 const REMEMBERED: usize = 256;
 
-/// By how many thousandths the candidate's mean score may be lower when a rollout advances by itself.
+/// The maximum drop in the candidate's mean score, in thousandths, that still allows a rollout to advance
+/// automatically.
 const SCORE_TOLERANCE: u64 = 50;
 
-/// A rollout with the state of its tests.
+/// A rollout and the state of its statistical tests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Course {
-    /// Its public state.
+    /// The publicly visible state.
     pub rollout: Rollout,
     tests: [Test; 4],
     counted: VecDeque<JobId>,
-    /// Set once the stage's number of jobs has started.
+    /// Set once the stage's required number of jobs have started.
     #[serde(default)]
     pub closing: Option<Closing>,
-    /// Jobs from before this time have been waited for already.
+    /// Jobs submitted before this time have already been awaited.
     #[serde(default)]
     pub awaited_until: Timestamp,
-    /// The number of scored jobs and the sum of their scores in thousandths, of the stable version and of the candidate.
+    /// The number of scored jobs and the sum of their scores in thousandths, for the stable version and for the
+    /// candidate.
     #[serde(default)]
     scores: [(u64, u64); 2],
 }
 
-/// The end of a stage. The jobs that end first are no fair sample, since a failure may be slow.
+/// The wait for a stage's open jobs. The first jobs to finish are a biased sample, because failures may be slow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Closing {
-    /// The time from which its open jobs count as failures.
+    /// The time from which jobs that are still open count as failures.
     pub deadline: Timestamp,
-    /// Its jobs that were open when it had its number, and are not counted yet.
+    /// The jobs that were open when the stage reached its required number, and are not counted yet.
     pub open: Vec<JobId>,
 }
 
-/// Returns the stages that a request asks for, or what is wrong with it.
+/// Validates a request, and returns its stages.
 pub fn stages(request: &RolloutRequest) -> Result<Vec<Stage>, String> {
     let RolloutRequest { steps, tenants, .. } = request;
     if !steps.is_sorted_by(|one, next| one < next) || steps.iter().any(|step| !(1..100).contains(step)) {
@@ -78,7 +80,7 @@ pub fn stages(request: &RolloutRequest) -> Result<Vec<Stage>, String> {
 }
 
 impl Course {
-    /// Starts the tests of a new rollout.
+    /// Creates the machine for a new rollout.
     pub fn new(rollout: Rollout) -> Self {
         Self {
             rollout,
@@ -90,7 +92,7 @@ impl Course {
         }
     }
 
-    /// Whether a job is among a percentage that is drawn by its id.
+    /// Whether a job falls within a `percent` sample, based on a hash of its id.
     fn draws(&self, job_id: JobId, percent: u8) -> bool {
         let hash = Digest::of_parts([self.rollout.rollout_id.as_bytes().as_slice(), job_id.as_bytes()]);
         hash.as_bytes()
@@ -104,7 +106,7 @@ impl Course {
         matches!(rollout.stages.get(rollout.stage), Some(Stage::Shadow(percent)) if rollout.is_active() && self.draws(job_id, *percent))
     }
 
-    /// Returns whether a new job runs on the candidate, and its part in the tests if it has one.
+    /// Returns whether a new job runs on the candidate, and its trial if it takes part in the tests.
     pub fn assign(&self, job_id: JobId, tenant: &TenantId) -> (bool, Option<Trial>) {
         let Rollout {
             rollout_id,
@@ -118,7 +120,7 @@ impl Course {
         let (is_candidate, stage) = match (stages.get(*stage).filter(|_| self.rollout.is_active()), first) {
             (None | Some(Stage::Shadow(_)), _) => return (false, None),
             (Some(Stage::Share(100)), _) => return (true, None),
-            // These jobs are not drawn, so they remain part of their own stage.
+            // These tenants' jobs are not sampled, so they stay in the tenant stage.
             (_, Some(first)) => (true, first),
             (Some(Stage::Share(percent)), None) => (self.draws(job_id, *percent), *stage),
             (Some(Stage::Tenants(_)), None) => (false, *stage),
@@ -131,14 +133,14 @@ impl Course {
         (is_candidate, Some(trial))
     }
 
-    /// Counts a job that has ended, given as a tally of one. That may end the rollout.
+    /// Counts a finished job, given as a tally of one job. This may roll back the candidate.
     pub fn observe(&mut self, job_id: JobId, trial: Trial, job: Tally) {
         self.forget(job_id);
         let rollout = &mut self.rollout;
         if !rollout.is_active() || trial.rollout_id != rollout.rollout_id || self.counted.contains(&job_id) {
             return;
         }
-        // A node may be promoting a pushed candidate already.
+        // A node may already be promoting a pushed candidate.
         if rollout.is_at_end() && rollout.tenant.is_some() {
             return;
         }
@@ -149,7 +151,7 @@ impl Course {
         let mut earlier = None;
         let share = match rollout.stages.get(trial.stage) {
             Some(Stage::Share(percent)) => Some(f64::from(*percent) / 100.0),
-            // Each job of a first tenant is paired with an upper bound of the mean of its earlier ones.
+            // Pair each job of a first-stage tenant with an upper bound on the mean of the earlier jobs.
             _ if rollout.of_earlier.jobs >= Rollout::BASELINE_MIN => {
                 before = rollout.of_earlier;
                 earlier = Some(before);
@@ -202,7 +204,7 @@ impl Course {
         }
     }
 
-    /// Counts a job like [`Self::observe`], with the mean score of its checks if it has one.
+    /// Like [`Self::observe`], but also records the mean score of the job's checks, if it has one.
     pub fn observe_scored(&mut self, job_id: JobId, trial: Trial, job: Tally, score: Option<u64>) {
         let was_counted = self.counted.contains(&job_id);
         self.observe(job_id, trial, job);
@@ -219,14 +221,14 @@ impl Course {
         }
     }
 
-    /// Whether the stage has its number of jobs, and they give no reason to stay in it.
+    /// Whether the stage has its required number of jobs, and their results allow it to advance.
     pub fn is_full(&self) -> bool {
         let rollout = &self.rollout;
         rollout.stage_jobs >= rollout.stage_jobs_needed && !rollout.is_at_end() && !rollout.is_in_doubt()
     }
 
-    /// Starts to wait for a stage's open jobs, given with the times of their submission, if enough have started. `of_candidate` is how
-    /// many of them run on the candidate.
+    /// Starts waiting for a stage's open jobs if enough have started. `open` includes each job's submission time, and
+    /// `of_candidate` is the number that run on the candidate.
     pub fn close(&mut self, open: &[(Timestamp, JobId)], of_candidate: usize, now: Timestamp) {
         let started = self.rollout.stage_jobs as usize + of_candidate;
         let is_due =
@@ -251,7 +253,7 @@ impl Course {
         }
     }
 
-    /// Advances if all jobs that were waited for are counted, and the stage is still full.
+    /// Advances if all awaited jobs are counted and the stage can still advance.
     pub fn conclude(&mut self) {
         if self.closing.take_if(|closing| closing.open.is_empty()).is_some() && self.is_full() {
             self.advance();
@@ -278,7 +280,7 @@ impl Course {
     }
 }
 
-/// Returns the mean harm of some jobs in one respect, from 0 to 1.
+/// Returns the mean harm of `jobs` for one trigger, from 0 to 1.
 fn harm(trigger: Trigger, jobs: Tally, before: Tally, discount: f64) -> Option<f64> {
     let count = jobs.jobs.max(1) as f64;
     match trigger {
@@ -289,8 +291,11 @@ fn harm(trigger: Trigger, jobs: Tally, before: Tally, discount: f64) -> Option<f
     }
 }
 
-/// Returns a job's cost less what its success is usually worth, scaled to 0..1. A version's mean of this is higher exactly if
-/// its cost per success is. Costs are tokens where no model has a price. `None` until a success has a cost.
+/// Returns a job's cost minus the typical value of its success, scaled to 0..1, or `None` until a success has had a
+/// cost.
+///
+/// A version's mean of this value is higher exactly when its cost per success is higher. Costs are in tokens if no
+/// model has a price.
 fn excess_cost(job: Tally, before: Tally, discount: f64) -> Option<f64> {
     let (cost, total) = if before.usd_micro > 0 {
         (job.usd_micro, before.usd_micro)
@@ -299,7 +304,7 @@ fn excess_cost(job: Tally, before: Tally, discount: f64) -> Option<f64> {
     };
     let successes = before.jobs - before.failures;
     let usual = (total > 0 && successes > 0).then(|| total as f64 / successes as f64)?;
-    // A job counts with at most four times the usual cost, so that one outlier decides nothing.
+    // Cap a job at four times the typical cost, so that one outlier cannot decide the test.
     let count = job.jobs.max(1) as f64;
     Some(((cost as f64 / count / discount / usual).min(4.0) + job.failures as f64 / count) / 5.0)
 }

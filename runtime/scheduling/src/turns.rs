@@ -1,15 +1,17 @@
-//! Whose turn it is where more want to begin than may be at work at once.
+//! A weighted fair queue that assigns a limited number of slots to tenants.
 //!
-//! A free place goes to the tenant that has had the least of all places for its weight since they became scarce. What counts
-//! is the time for which places are held: one turn may last a second and another one an hour, and a tenant with short
-//! turns would get next to nothing if turns were counted. While there are enough places each has what it wants, so nothing
-//! is owed from before; and a tenant that comes later begins about level with the one whose turn is next. Within a tenant urgent
-//! claims come first, and each step of priority is worth some minutes of waiting, so that the others come as well. A claim
-//! that meets a limit of its own holds up no other one.
+//! A free slot goes to the tenant with the least usage, relative to its weight, since slots became scarce. Usage is the
+//! time for which slots are held rather than the number of grants, because one grant may last a second and another an
+//! hour, so counting grants would starve tenants with short ones. Usage from before slots became scarce is ignored, and
+//! a tenant that arrives later starts about level with the next tenant in line.
 //!
-//! A place is never taken away. So where one tenant holds all of them for hours, a few spare ones let others have one each.
+//! Within a tenant, urgent requests come first. Each priority level is worth a fixed waiting time, so less urgent
+//! requests do not starve. A request that is blocked by its own tenant's or scope's limit does not delay others.
 //!
-//! Rejected: to give each tenant a fixed number of places. They would stand empty while others wait.
+//! Slots are never preempted. If one tenant holds all of them for hours, a few spare slots let other tenants have one
+//! each.
+//!
+//! Tenants do not get a fixed number of slots, because those would sit idle while others wait.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -19,27 +21,27 @@ use std::time::Duration;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::operations::Scope;
 
-/// How much longer a claim waits than one whose priority is higher by one step.
+/// The waiting time that one priority level is worth.
 const STEP_OF_PRIORITY: Duration = Duration::from_mins(10);
 
-/// For how long each place that is held counts in advance. Without it a tenant with short turns would lose a place to one
-/// with long turns whenever it is a moment ahead, and get it back only at the end of a long one.
+/// The usage that each held slot is charged in advance. Without it, a tenant with short grants would lose a slot to one
+/// with long grants whenever it is briefly ahead, and regain it only when a long grant ends.
 const IN_ADVANCE: Duration = Duration::from_secs(10);
 
-/// The most that a tenant keeps of its unused share, against one that holds places. Without it, a tenant that uses little
-/// would be level at each arrival, and could be behind after a single turn.
+/// The maximum credit for unused share that a tenant retains over one that holds slots. Without it, a light user would
+/// start level at each arrival, and could fall behind after a single grant.
 const HEAD_START: Duration = Duration::from_secs(2);
 
-/// How many places there are.
+/// The slot limits of a queue.
 #[derive(Debug, Clone)]
 pub struct QueueLimits {
-    /// All together.
+    /// The total number of slots.
     pub places: usize,
-    /// Further ones, for tenants that hold none.
+    /// The number of extra slots for tenants that hold none.
     pub spare: usize,
-    /// Those that claims of these scopes may hold.
+    /// The maximum number of slots for each limited scope.
     pub scopes: BTreeMap<Scope, usize>,
-    /// What tenants get; one that is not named here has the usual share.
+    /// The share of each tenant. Unlisted tenants get the default.
     pub tenants: BTreeMap<TenantId, Share>,
 }
 
@@ -55,24 +57,23 @@ impl Default for QueueLimits {
 }
 
 impl QueueLimits {
-    /// What a tenant gets.
     fn share(&self, tenant: &TenantId) -> Share {
         self.tenants.get(tenant).copied().unwrap_or_default()
     }
 
-    /// Those of some scopes that are limited.
+    /// Returns the subset of `scopes` that have a limit.
     fn limited(&self, scopes: &[Scope]) -> Vec<Scope> {
         let limited = scopes.iter().filter(|scope| self.scopes.contains_key(scope));
         limited.cloned().collect()
     }
 }
 
-/// What a tenant gets of the places.
+/// A tenant's share of the slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Share {
-    /// Its part where more is wanted than there is, in proportion to that of others.
+    /// The tenant's relative weight when slots are scarce.
     pub weight: u32,
-    /// Most places that it may hold.
+    /// Maximum number of slots that the tenant may hold.
     pub places: usize,
 }
 
@@ -85,105 +86,105 @@ impl Default for Share {
     }
 }
 
-/// What wants to begin.
+/// A request for a slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// For whom.
     pub tenant: TenantId,
-    /// What it belongs to, where that may be limited.
+    /// The scopes that the request belongs to, any of which may be limited.
     pub scopes: Vec<Scope>,
-    /// How urgent it is: 1 comes first.
+    /// Lower values are more urgent; 1 comes first.
     pub priority: u8,
 }
 
-/// Where a claim waits among those of its tenant; a smaller one comes first.
+/// The sort key of a waiting request within its tenant. Smaller tickets come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket {
     due: Duration,
     number: u64,
 }
 
-/// What a tenant has under way.
+/// A tenant's use of the queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TurnCounts {
-    /// Places that it holds.
+    /// The number of slots held.
     pub working: u64,
-    /// Claims that wait.
+    /// The number of waiting requests.
     pub waiting: u64,
 }
 
-/// How some claims of a tenant wait.
+/// The position of a set of a tenant's waiting requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
-    /// How many they are.
+    /// The number of requests in the set.
     pub waiting: u64,
-    /// How many others of the tenant come before the first of them.
+    /// The number of the tenant's other requests that are ahead of the first one in the set.
     pub before: u64,
-    /// For how long the one has waited that came first.
+    /// The waiting time of the oldest request in the set.
     pub waited: Duration,
-    /// What leaves no room for the first of them.
+    /// The limit that blocks the first request in the set.
     pub limit: Limit,
 }
 
-/// A limit that claims have met.
+/// The limit that blocks a request, with its number of slots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Limit {
-    /// Their tenant may hold no more places than this.
+    /// The limit of the request's tenant.
     Tenant(usize),
-    /// A scope to which they belong may hold no more than this.
+    /// The limit of one of the request's scopes.
     Scope(Scope, usize),
-    /// There are no more than this.
+    /// The total number of slots.
     Places(usize),
 }
 
-/// Places, and the claims that wait for one. Each brings a value that is handed back when it begins.
+/// A pool of slots and the requests that wait for them. Each request carries a value `W`, which is returned when it is
+/// granted.
 ///
-/// Between two calls no place is free for a claim that waits. The time that is handed in never goes back.
+/// Between calls, no waiting request could use a free slot. The `now` argument must never decrease.
 pub struct Queue<W> {
     room: Room,
-    /// Whether a claim waits for nothing but a place.
+    /// Whether some request is blocked only by the total number of slots.
     is_scarce: bool,
     tenants: BTreeMap<TenantId, Tenant<W>>,
     order: Order,
-    /// The last number that was given to a ticket or a turn.
+    /// The last sequence number assigned to a ticket or a grant.
     number: u64,
 }
 
-/// What a tenant has had, and the number of its last turn: of equal ones the one that has waited longer comes first.
+/// A tenant's usage and the sequence number of its last grant. On a tie, the tenant that has waited longer comes first.
 type Rank = (Duration, u64);
 
-/// The tenants that wait and are not at a limit of their own. What they have had grows while they hold places, so a rank may
-/// be too low, and is never too high.
+/// The tenants that are waiting and below their own limit, by rank. Usage grows while slots are held, so a stored rank
+/// may be too low, but never too high.
 #[derive(Default)]
 struct Order(BTreeMap<Rank, TenantId>);
 
-/// Claims that wait, with what they have brought.
+/// Waiting requests with their values.
 type Waiting<W> = BTreeMap<Ticket, (Claim, W)>;
 
-/// Which places are held.
+/// The slots in use and their limits.
 struct Room {
     limits: QueueLimits,
     held: usize,
-    /// By scope, whether it is limited or not: it may be soon.
+    /// Includes unlimited scopes, because a limit may be set later.
     held_by_scope: BTreeMap<Scope, usize>,
 }
 
-/// What is known of a tenant that holds places or waits.
+/// The state of a tenant that holds or waits for slots.
 struct Tenant<W> {
     share: Share,
     held: usize,
-    /// For how long it has held places, by its weight, up to `counted_at`.
+    /// The total time for which it has held slots up to `counted_at`, divided by its weight.
     had: Duration,
     counted_at: Duration,
     last_turn: u64,
-    /// Its place in the order, while it has one.
+    /// Its key in the tenant order, if it has an entry there.
     rank: Option<Rank>,
-    /// What waits, by the limited scopes that it belongs to: of one group either all may begin or none.
+    /// Waiting requests, grouped by their limited scopes. Either all requests of a group are eligible, or none is.
     groups: BTreeMap<Vec<Scope>, Waiting<W>>,
 }
 
 impl<W> Queue<W> {
-    /// A queue in which nothing waits.
+    /// Creates an empty queue.
     pub fn new(limits: QueueLimits) -> Self {
         Self {
             room: Room {
@@ -198,7 +199,8 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Takes a place for a claim, if it may begin at once. One that may not has to [wait](Self::wait).
+    /// Acquires a slot if one is available immediately. Otherwise returns `false`, and the request must
+    /// [wait](Self::wait).
     pub fn begin(&mut self, claim: &Claim, now: Duration) -> bool {
         let tenant = self.tenants.get(&claim.tenant);
         let holds_none = tenant.is_none_or(|tenant| tenant.held == 0);
@@ -211,7 +213,7 @@ impl<W> Queue<W> {
         may_begin
     }
 
-    /// Takes a place for a claim, whatever the limits are.
+    /// Acquires a slot regardless of the limits.
     pub fn take(&mut self, claim: &Claim, now: Duration) {
         self.room.take(&claim.scopes);
         self.number += 1;
@@ -222,18 +224,18 @@ impl<W> Queue<W> {
         });
     }
 
-    /// Counts for a tenant what it holds elsewhere by a turn that it had here, as if it were one of these places.
+    /// Counts a resource that a tenant holds elsewhere, as a result of a grant here, as if it were one of its slots.
     pub fn charge(&mut self, tenant: &TenantId, now: Duration) {
         self.change(tenant, now, |tenant| tenant.held += 1);
     }
 
-    /// Counts it no longer, and answers what begins now.
+    /// Undoes [`Self::charge`], and returns the requests that are granted as a result.
     pub fn discharge(&mut self, tenant: &TenantId, now: Duration) -> Vec<(Claim, W)> {
         self.change(tenant, now, |tenant| tenant.held -= 1);
         self.fill(now)
     }
 
-    /// Lets a claim wait that may not begin.
+    /// Queues a request that could not acquire a slot.
     pub fn wait(&mut self, claim: Claim, waiter: W, now: Duration) -> Ticket {
         let known = self.tenants.get(&claim.tenant);
         let next = if known.is_some_and(|tenant| tenant.first_open(&self.room).is_some()) {
@@ -262,7 +264,7 @@ impl<W> Queue<W> {
         ticket
     }
 
-    /// Lets a claim wait no longer. One that has begun is not touched.
+    /// Removes a waiting request. Does nothing if it has already been granted.
     pub fn leave(&mut self, tenant: &TenantId, ticket: Ticket, now: Duration) {
         self.change(tenant, now, |tenant| {
             tenant.groups.retain(|_, waiting| {
@@ -273,13 +275,14 @@ impl<W> Queue<W> {
         self.note_scarcity(now);
     }
 
-    /// Gives the place of a claim back, and answers what begins now.
+    /// Releases a request's slot, and returns the requests that are granted as a result.
     pub fn end(&mut self, claim: &Claim, now: Duration) -> Vec<(Claim, W)> {
         self.room.give_back(&claim.scopes);
         self.discharge(&claim.tenant, now)
     }
 
-    /// Goes by other limits, and answers what begins now. Places above a lower limit stay held until they are given back.
+    /// Replaces the limits, and returns the requests that are granted as a result. Slots above a lowered limit stay
+    /// held until they are released.
     pub fn set_limits(&mut self, limits: QueueLimits, now: Duration) -> Vec<(Claim, W)> {
         for (id, tenant) in &mut self.tenants {
             tenant.share = limits.share(id);
@@ -293,12 +296,12 @@ impl<W> Queue<W> {
         self.fill(now)
     }
 
-    /// Whether claims wait although no place is held. Every limit leaves room for one of them, so that is a defect.
+    /// Whether requests are waiting although no slot is held. Every limit allows at least one, so this indicates a bug.
     pub fn stands_still(&self) -> bool {
         self.room.held == 0 && self.tenants.values().any(|tenant| !tenant.groups.is_empty())
     }
 
-    /// What a tenant has under way.
+    /// Returns a tenant's numbers of held slots and waiting requests.
     pub fn counts(&self, tenant: &TenantId) -> TurnCounts {
         let Some(tenant) = self.tenants.get(tenant) else {
             return TurnCounts::default();
@@ -309,8 +312,10 @@ impl<W> Queue<W> {
         }
     }
 
-    /// For how long tenants have waited for nothing but a place, each by its claim that has waited longest. One that wants no
-    /// more places, by its weight, than another one holds is not among them: it waits because of that one.
+    /// Returns each tenant's longest wait among requests that are blocked only by the total number of slots.
+    ///
+    /// A tenant is omitted if its weighted demand does not exceed the weighted slots that another tenant holds, because
+    /// that tenant is then the cause of the wait.
     pub fn longest_waits(&self, now: Duration) -> BTreeMap<TenantId, Duration> {
         let held = self.tenants.values().map(|tenant| tenant.part(tenant.held));
         let most = held.fold(0.0, f64::max);
@@ -329,7 +334,8 @@ impl<W> Queue<W> {
         found
     }
 
-    /// How those claims of a tenant wait that have brought such a value; nothing where none does.
+    /// Returns the position of the tenant's waiting requests whose value matches `is_meant`, or `None` if there are
+    /// none.
     pub fn standing(&self, id: &TenantId, is_meant: impl Fn(&W) -> bool, now: Duration) -> Option<Standing> {
         let tenant = self.tenants.get(id)?;
         let mut waiting = 0;
@@ -360,7 +366,7 @@ impl<W> Queue<W> {
         })
     }
 
-    /// What leaves no room for claims of a tenant in a group.
+    /// Returns the limit that blocks a tenant's requests in the given scopes.
     fn limit_of(&self, tenant: &Tenant<W>, scopes: &[Scope]) -> Limit {
         if tenant.is_at_limit() {
             return Limit::Tenant(tenant.share.places);
@@ -372,25 +378,24 @@ impl<W> Queue<W> {
         limit.unwrap_or(Limit::Places(limits.places))
     }
 
-    /// For how long the claim has waited that has waited longest, whatever it waits for; nothing where none waits.
+    /// Returns the longest wait of any request, whatever blocks it, or zero if none is waiting.
     pub fn longest_wait(&self, now: Duration) -> Duration {
         let groups = self.tenants.values().flat_map(|tenant| tenant.groups.values());
         let first = groups.flatten().map(came_at).min();
         first.map_or(Duration::ZERO, |first| now.saturating_sub(first))
     }
 
-    /// The weight of a tenant.
     pub fn weight(&self, tenant: &TenantId) -> u32 {
         self.room.limits.share(tenant).weight
     }
 
-    /// The tenants that hold places or wait.
+    /// Returns the tenants that hold or wait for slots.
     pub fn tenants(&self) -> impl Iterator<Item = &TenantId> {
         let busy = self.tenants.iter().filter(|(_, tenant)| !tenant.is_idle());
         busy.map(|(id, _)| id)
     }
 
-    /// Lets claims begin until no place is free for any that waits.
+    /// Grants waiting requests until no more can use a free slot.
     fn fill(&mut self, now: Duration) -> Vec<(Claim, W)> {
         let mut begun = Vec::new();
         while let Some((id, group)) = self.next_with_room(now)
@@ -403,7 +408,7 @@ impl<W> Queue<W> {
         begun
     }
 
-    /// The [next](Self::next) tenant where a place is free; else the first one that may have a spare one.
+    /// Returns the [next](Self::next) tenant if a slot is free, or else the first tenant that may use a spare slot.
     fn next_with_room(&mut self, now: Duration) -> Option<(TenantId, Vec<Scope>)> {
         if !self.room.is_full() {
             return self.next(now);
@@ -417,7 +422,7 @@ impl<W> Queue<W> {
         })
     }
 
-    /// Notes whether places are scarce, when all have begun that may. What tenants had before that is not owed.
+    /// Updates `is_scarce` after all eligible requests have been granted. Usage is reset when slots become scarce.
     fn note_scarcity(&mut self, now: Duration) {
         let is_scarce = self.next(now).is_some();
         if is_scarce && !self.is_scarce {
@@ -426,7 +431,7 @@ impl<W> Queue<W> {
         self.is_scarce = is_scarce;
     }
 
-    /// The tenant whose turn is next, and the group of its claim that is: the first one that meets no limit of its own.
+    /// Returns the next tenant in line, and the group of its first request that no tenant or scope limit blocks.
     fn next(&mut self, now: Duration) -> Option<(TenantId, Vec<Scope>)> {
         let mut passed = Bound::Unbounded;
         loop {
@@ -434,7 +439,8 @@ impl<W> Queue<W> {
             let tenant = self.tenants.get_mut(&id).expect("a tenant that waits is known");
             tenant.count(now);
             if tenant.rank_now() > rank {
-                // It goes where it belongs by now, and is met again there if no other one comes before it.
+                // The stored rank is stale. Reinsert the tenant; the loop reaches it again unless another one now comes
+                // first.
                 self.order.place(&id, tenant);
             } else if let Some(group) = tenant.first_open(&self.room) {
                 return Some((id, group));
@@ -444,7 +450,7 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Forgets what tenants have had until now.
+    /// Resets the usage of all tenants.
     fn level_all(&mut self, now: Duration) {
         self.tenants.retain(|id, tenant| {
             tenant.had = Duration::ZERO;
@@ -454,7 +460,7 @@ impl<W> Queue<W> {
         });
     }
 
-    /// Changes what is known of a tenant, and puts it where it belongs then.
+    /// Applies `change` to a tenant's state, and updates its rank.
     fn change<T>(&mut self, id: &TenantId, now: Duration, change: impl FnOnce(&mut Tenant<W>) -> T) -> T {
         let known = self.tenants.entry(id.clone());
         let tenant = known.or_insert_with(|| {
@@ -464,7 +470,7 @@ impl<W> Queue<W> {
         tenant.count(now);
         let changed = change(tenant);
         self.order.place(id, tenant);
-        // While places are scarce it is remembered what each has had.
+        // While slots are scarce, idle tenants are retained for their usage.
         if tenant.is_idle() && !self.is_scarce {
             self.tenants.remove(id);
         }
@@ -472,24 +478,24 @@ impl<W> Queue<W> {
     }
 }
 
-/// How much later a claim is due for its priority.
+/// Returns the delay that a request's priority adds to its due time.
 fn handicap(claim: &Claim) -> Duration {
     STEP_OF_PRIORITY * u32::from(claim.priority)
 }
 
-/// Since when a claim waits.
+/// Returns the time at which a request was queued.
 fn came_at<W>((ticket, (claim, _)): (&Ticket, &(Claim, W))) -> Duration {
     ticket.due.saturating_sub(handicap(claim))
 }
 
 impl Order {
-    /// The first tenant behind a rank.
+    /// Returns the first tenant after the given rank.
     fn behind(&self, passed: Bound<Rank>) -> Option<(Rank, TenantId)> {
         let mut rest = self.0.range::<Rank, _>((passed, Bound::Unbounded));
         rest.next().map(|(rank, id)| (*rank, id.clone()))
     }
 
-    /// Puts a tenant where it belongs now.
+    /// Reinserts a tenant at its current rank, or removes it if it is not waiting or is at its limit.
     fn place<W>(&mut self, id: &TenantId, tenant: &mut Tenant<W>) {
         if let Some(rank) = tenant.rank.take() {
             self.0.remove(&rank);
@@ -565,12 +571,12 @@ impl<W> Tenant<W> {
         self.held >= self.share.places
     }
 
-    /// This number of places, by its weight.
+    /// Returns a number of slots divided by the tenant's weight.
     fn part(&self, places: usize) -> f64 {
         places as f64 / f64::from(self.share.weight.max(1))
     }
 
-    /// Adds up what it has had until now.
+    /// Adds the usage accrued up to `now`.
     fn count(&mut self, now: Duration) {
         self.had += self.weighed(now.saturating_sub(self.counted_at));
         self.counted_at = now;
@@ -580,13 +586,13 @@ impl<W> Tenant<W> {
         (self.had + self.weighed(IN_ADVANCE), self.last_turn)
     }
 
-    /// This time for each place that it holds, by its weight.
+    /// Returns `time` multiplied by the number of held slots and divided by the weight.
     fn weighed(&self, time: Duration) -> Duration {
         let held = u32::try_from(self.held).unwrap_or(u32::MAX);
         time.saturating_mul(held) / self.share.weight.max(1)
     }
 
-    /// The group of its first claim that meets no limit.
+    /// Returns the group of the tenant's first request that no tenant or scope limit blocks.
     fn first_open(&self, room: &Room) -> Option<Vec<Scope>> {
         if self.is_at_limit() {
             return None;
@@ -596,7 +602,7 @@ impl<W> Tenant<W> {
         first.map(|(scopes, _)| scopes.clone())
     }
 
-    /// Takes the first claim out of a group.
+    /// Removes and returns the first request of a group.
     fn pop(&mut self, group: &[Scope]) -> Option<(Claim, W)> {
         let waiting = self.groups.get_mut(group)?;
         let (_, first) = waiting.pop_first()?;

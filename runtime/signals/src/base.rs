@@ -1,9 +1,9 @@
-//! The knowledge of one node as a pure machine: what a run is shown, what its end teaches, and what people see of it.
+//! A node's knowledge base as a pure state machine: recall, learning from outcomes, and reports.
 //!
-//! It holds the replica, one writer per tenant, and what may be forgotten: views, the index, counts of what is under
-//! way. Every verb takes the time and answers the facts that it wrote; who calls it makes them durable and passes them
-//! on. So the actor, the command line and the experiments run the same code. The way rejected was an actor that thinks:
-//! its choices could only be tested through mailboxes.
+//! It holds the replica, one writer per tenant, and volatile state: cached views, the search index and the trials in
+//! flight. Operations take the current time and return the facts that they wrote, which the caller persists and
+//! replicates. The actor, the command line and the experiments therefore run the same code. The logic is not in the
+//! actor, because it could then be tested only through mailboxes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,31 +77,31 @@ pub use upkeep::{Findings, Survey, Ticked};
 pub use verdicts::{VERDICT_SOURCE, revised_run};
 pub use views::VIEW_MS;
 
-/// The knowledge of one node.
+/// The knowledge base of one node.
 pub struct KnowledgeBase {
     held: Holdings,
     views: Views,
     snapshots: Snapshots,
     trials: Trials,
     reporters: Reporters,
-    /// The old lessons that were shown since the last tick, after their tenants.
+    /// The lessons due for renewal that were selected since the last tick, as (tenant, lesson).
     aging: BTreeSet<(u128, SignalId)>,
-    /// When aging notes were last looked for.
+    /// The time of the last scan for notes that need renewal.
     renewed_at: u64,
     counts: Counts,
     counters: Counters,
-    /// The tenant that a tick has looked after last.
+    /// The last tenant that a tick maintained. The next tick continues after it.
     looked_after: Option<u128>,
 }
 
 impl KnowledgeBase {
-    /// Opens the knowledge over the facts that were kept.
+    /// Opens a knowledge base from its stored facts.
     pub fn open(opening: Opening) -> Self {
         Self::over(Holdings::open(opening))
     }
 
-    /// Returns a copy for reports, which can be computed elsewhere. It shares signals and indexes with this base, and has the
-    /// index for queries of the given scope.
+    /// Returns a copy from which reports can be computed elsewhere. It shares signals and indexes with this base, and
+    /// can answer queries in `scope`.
     #[must_use]
     pub fn for_reading(&mut self, scope: Option<&ScopePath>) -> Self {
         if let Some(scope) = scope {
@@ -125,43 +125,43 @@ impl KnowledgeBase {
         }
     }
 
-    /// Has this node write under counts that it has not used before, whatever its store has lost: to be called by each
-    /// start of a node, with its time.
+    /// Advances the writers past every sequence number that this node may have used, even if its store has lost writes.
+    /// Call this each time the node starts.
     pub fn start(&mut self, now: u64) {
         self.held.write_beyond(count_at_start(now));
     }
 
-    /// The facts.
     pub const fn replica(&self) -> &Replica {
         &self.held.replica
     }
 
-    /// Every fact but the built-in ones, each origin's in its own order: what is kept.
+    /// Returns the facts to persist: all but the built-in ones, each origin's in write order.
     pub fn facts(&self) -> Vec<Fact> {
         self.held.facts()
     }
 
-    /// How far each stream of facts has come; to be kept with the facts.
+    /// Returns the version vector, which must be persisted with the facts.
     pub fn versions(&self) -> Versions {
         self.held.versions()
     }
 
-    /// Numbers of the tenants for which this node has written, in order.
+    /// Returns the numbers of the tenants for which this node has written facts, in ascending order.
     pub fn tenant_numbers(&self) -> impl Iterator<Item = u128> {
         self.held.tenant_numbers()
     }
 
-    /// What happened since it was opened.
+    /// Returns the event counts since the base was opened.
     pub const fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// Facts that a reader who works for a tenant may have.
+    /// Returns the facts that may be shared with a reader who acts for `tenant`.
     pub fn shared(&self, tenant: u128) -> Vec<Fact> {
         self.held.shared(tenant)
     }
 
-    /// Removes every fact that a tenant may not read, so that no report can reveal one. Only for a base that is not stored.
+    /// Removes every fact that a tenant may not read, so that no report can reveal one. Use this only on a base that is
+    /// not persisted.
     pub fn restrict(&mut self, tenant: u128) {
         self.held.restrict(tenant);
         self.views.clear();
@@ -185,8 +185,8 @@ impl KnowledgeBase {
         claims.any(|claim| reader.serves(claim.author) || reader.sees(claim.author, claim.share))
     }
 
-    /// Takes in facts from elsewhere that come without a reach, such as those of a file. No file convicts an origin of
-    /// contradicting itself: it cannot prove who has written what.
+    /// Merges facts that come without version spans, for example from a file. An import never convicts an origin of
+    /// equivocation, because a file cannot prove who wrote a fact.
     pub fn import(&mut self, facts: Vec<Fact>, now: u64) -> Received {
         let spans = Vec::new();
         let received = self.receive(Delta { spans, facts }, now);
@@ -194,8 +194,8 @@ impl KnowledgeBase {
         received
     }
 
-    /// Takes signals out of use for a tenant's fleet, with everything that was made of them. They stay readable for
-    /// the record; with [`Why::Erasure`] their content goes, too.
+    /// Revokes signals and everything derived from them, on all of a tenant's nodes. They stay readable for auditing,
+    /// unless [`Why::Erasure`] also deletes their content.
     pub fn revoke(&mut self, what: &Revocation, why: Why, tenant: u128, now: u64) -> Revoked {
         let mut revoked = self.held.revoke(what, why, tenant, now);
         revoked.facts.extend(self.erase_inherited_tasks(now));
@@ -203,23 +203,23 @@ impl KnowledgeBase {
         revoked
     }
 
-    /// Writes down the choices that a run's list of models makes, where they are new; answers the facts to be kept and
-    /// passed on.
+    /// Creates a routing signal for each model in the request that has none yet. Returns the facts to persist and
+    /// replicate.
     pub fn enlist(&mut self, ask: &RecallRequest, now: u64) -> Vec<Fact> {
         route::enlist(&mut self.held, ask, now)
     }
 
-    /// The models of which a scope knows something, by name.
+    /// Returns the models that have a routing signal in a scope or its ancestors, sorted by name.
     pub fn models_known(&self, scope: &ScopePath) -> Vec<(ModelName, BundleClass)> {
         route::models_known(&self.held, scope)
     }
 
-    /// Chooses what a run is shown.
+    /// Selects the signals to show to a run.
     pub fn recall(&mut self, ask: &RecallRequest, now: u64) -> Receipt {
         self.recall_with(ask, None, now)
     }
 
-    /// Chooses what a run is shown; the embedding of the task's text, where there is one, ranks beside its words.
+    /// Like [`Self::recall`], but also ranks by `vector`, the embedding of the task's text, if one is given.
     pub fn recall_with(&mut self, asked: &RecallRequest, vector: Option<&Vector>, now: u64) -> Receipt {
         let tenant = Origin::tenant_number(&asked.tenant);
         self.views.refresh(&self.held, tenant, now);
@@ -228,7 +228,7 @@ impl KnowledgeBase {
         self.issue(asked, decided, now)
     }
 
-    /// Issues the receipt of what was decided, here or by the knowledge as it was when the job began.
+    /// Issues the receipt for a decision, which was made on the live knowledge or on the job's snapshot.
     fn issue(&mut self, asked: &RecallRequest, decided: Decided, now: u64) -> Receipt {
         let Decided {
             bundle,
@@ -295,7 +295,7 @@ impl KnowledgeBase {
         }
     }
 
-    /// Takes in how a run ended. Who calls it makes sure that a receipt is concluded once.
+    /// Learns from the outcome of a run. The caller must report each receipt only once.
     pub fn conclude(&mut self, conclusion: &RunReport, now: u64) -> Concluded {
         if let Some(option) = option_of(&conclusion.receipt) {
             let facts = choices::measure(&mut self.held, option, conclusion, now);
@@ -332,15 +332,15 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Lets other runs try the new signals that this one was shown.
+    /// Ends a run's trials of new signals, so that other runs can try them.
     pub fn end_trials(&mut self, receipt: &Receipt) {
         for exposure in &receipt.exposures {
             self.trials.end(exposure.signal, receipt.receipt_id);
         }
     }
 
-    /// Takes in a signal. One that says the same as a known one pools with it; one that says nearly the same counts
-    /// with it from now on.
+    /// Adds a signal. An exact duplicate is merged with the known signal. A near duplicate is linked to it, and their
+    /// evidence is pooled from then on.
     pub fn contribute(&mut self, contribution: &Contribution, now: u64) -> Result<Contributed, Refusal> {
         if [EDIT_SOURCE, IMPORT_SOURCE].contains(&&*contribution.proposal.source) {
             return self.import_lesson(contribution, now);
@@ -354,44 +354,44 @@ impl KnowledgeBase {
         cells.any(|(origin, _)| origin.tenant == tenant)
     }
 
-    /// Takes in that a tool gives no answer here, for all nodes of a tenant to leave it alone for a while.
+    /// Records that a tool does not respond on this node, so that all of the tenant's nodes avoid it for a while.
     pub fn note_outage(&mut self, outage: &Outage, tenant: u128, now: u64) -> Result<Contributed, Refusal> {
         self.learner().note_outage(outage, tenant, now)
     }
 
-    /// The guards that are in force for a tenant, each as far as its evidence and `mode_max` let it go.
+    /// Returns the guards in effect for a tenant, each in the strongest mode that its evidence and `mode_max` allow.
     pub fn guards(&self, tenant: u128, mode_max: GuardMode, now: u64) -> GuardBook {
         guards::book(&self.held, tenant, mode_max, now)
     }
 
-    /// Texts of documents that have no embedding yet, by id, at most `max`. They begin behind `after`, so that one that
-    /// never gets an embedding does not hold up the others.
+    /// Returns up to `max` documents that have no embedding yet, with their texts, in ID order. They start after
+    /// `after`, so that a document that never gets an embedding does not block the others.
     pub fn without_vector(&mut self, max: usize, after: Option<DocumentId>) -> Vec<(DocumentId, String)> {
         self.held.without_vector(max, after)
     }
 
-    /// Sets a document's embedding, and returns whether the document is held.
+    /// Sets a document's embedding. Returns whether the document is indexed.
     pub fn set_vector(&mut self, document: DocumentId, vector: Vector) -> bool {
         self.held.set_vector(document, vector)
     }
 
-    /// Every signal, the best proven first.
+    /// Lists every signal: the active ones first, then by the lower bound of the gain, descending.
     pub fn list(&self, tenant: u128, now: u64) -> Vec<SignalRow> {
         self.reports(tenant, now).list()
     }
 
-    /// The life of a signal; `None` where it is not known.
+    /// Returns the history of a signal, or `None` if it is unknown.
     pub fn show(&self, id: SignalId, tenant: u128, now: u64) -> Option<Life> {
         self.reports(tenant, now).show(id)
     }
 
-    /// The layer in figures.
+    /// Returns statistics of the knowledge base, as a tenant sees it.
     pub fn stats(&self, tenant: u128, now: u64) -> Stats {
         self.reports(tenant, now).stats(&BTreeMap::new())
     }
 
-    /// The same for the node as a whole. What the runs of a tenant have seen of a signal decides for that tenant, so a signal
-    /// stands where it does for those that have used it here: in quarantine as soon as it does for one of them.
+    /// Like [`Self::stats`], but for the whole node. Signal states are per tenant, so this combines the states of the
+    /// tenants that have used a signal on this node. It counts as quarantined if any of them has quarantined it.
     pub fn node_stats(&mut self, now: u64) -> Stats {
         let mut used = BTreeSet::new();
         for key in self.held.replica.signal_keys() {
@@ -401,7 +401,7 @@ impl KnowledgeBase {
         }
         let mut states = BTreeMap::new();
         for (tenant, signal) in used {
-            // An older view will do: to take those of all tenants anew would hold up all runs.
+            // A stale view is good enough: rebuilding the views of all tenants would stall every run.
             if self.views.get(tenant).is_none() {
                 self.views.renew(&self.held, tenant, now);
             }
@@ -418,7 +418,7 @@ impl KnowledgeBase {
         self.reports(0, now).stats(&states)
     }
 
-    /// What would be chosen now, and why.
+    /// Explains what a recall would select now, and why.
     pub fn query(&mut self, query: &Query, now: u64) -> QueryAnswer {
         let tenant = Origin::tenant_number(&query.tenant);
         self.views.refresh(&self.held, tenant, now);

@@ -1,4 +1,4 @@
-//! Beliefs: what is read from facts at a moment, by one reader. Nothing here is stored or sent.
+//! Beliefs: the estimates that one reader computes from the facts at one time. Beliefs are never stored or replicated.
 
 pub mod alarm;
 pub mod audit;

@@ -1,4 +1,4 @@
-//! Choice: what a run gets of all that is believed, and what may be proposed at all.
+//! Choices made from beliefs (sampling, retrieval, routing and guards), and the validation of proposed signals.
 
 pub mod draw;
 pub mod email;

@@ -1,4 +1,4 @@
-//! Facts: what is stored, merged and sent. Knows no reading of them.
+//! Facts: the data that is stored, merged and replicated. This module does not interpret them.
 
 pub mod codec;
 pub mod dedup;

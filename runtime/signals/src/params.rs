@@ -1,74 +1,81 @@
-//! The numbers of the layer that a node's configuration or an experiment may change; others stand beside their rule.
+//! The tunable parameters of learning, which a node's configuration or an experiment may change. Other constants are
+//! defined next to their rule.
 //!
-//! Those that tell breaks and turns (`drift_*`, `alarm_z`, `turn_z`, `sibling_keep`) were chosen in the worlds of
-//! `anthill-lab --experiment drift`: the fewer deviations are enough, the fewer rounds are lost after a change, and the more
-//! false alarms there are where nothing changes.
+//! The drift detection parameters (`drift_*`, `alarm_z`, `turn_z`, `sibling_keep`) were tuned with
+//! `anthill-lab --experiment drift`. Lower thresholds lose fewer rounds after a change, but raise more false alarms
+//! while nothing changes.
 
-/// The numbers. Those that enter a reading of facts must be equal on all nodes for equal reads.
+/// The tunable parameters. Nodes get equal results from equal facts only if the parameters used in reading them are
+/// equal.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Params {
-    /// Half-life of the slow counters: 7 days, or about 100 events per live strategy of a scope where that is longer.
+    /// Half-life of the slow sums. It should be 7 days, or the time for about 100 events per live strategy of a scope
+    /// if that is longer.
     pub slow_half_life_ms: u64,
-    /// Half-life of the fast counters, by which breaks are found: a 64th of the slow one, but at least 24 events.
+    /// Half-life of the fast sums, which detect drift. It should be 1/64 of the slow one, but span at least 24 events.
     pub fast_half_life_ms: u64,
-    /// Standard deviation of a signal's gain before anything is known; between 0.1 and 0.4 it hardly matters.
+    /// Prior standard deviation of a signal's gain. Values from 0.1 to 0.4 behave almost the same.
     pub prior_sd: f64,
-    /// Variance of one outcome around its expectation, where the outcomes themselves do not tell.
+    /// Default variance of one outcome, and the upper limit on its estimate.
     pub noise_var: f64,
-    /// How often each run counts where actions are drawn: once would be plain Thompson sampling.
+    /// Weight of each run when actions are sampled. A weight of 1 is plain Thompson sampling.
     pub draw_runs_weight: f64,
-    /// Runs that each other origin of a scope is taken to have under way or not heard of, where actions are drawn.
+    /// Number of runs that each other origin of a scope is assumed to have in flight or not yet replicated, when
+    /// actions are sampled.
     pub draw_unheard_runs: f64,
-    /// Runs that the parent scope's posterior is worth, until the evidence tells how much sibling scopes differ.
+    /// Weight of the parent scope's posterior, in runs, until the evidence shows how much sibling scopes differ.
     pub backoff_runs: f64,
-    /// Where fast and slow means differ by this many standard errors, the origin votes for a new regime. In one of 40
-    /// worlds where nothing changed for 100 000 tasks they differed by 3.5, and all nodes see the same runs.
+    /// The z-score between the fast and slow means above which an origin votes for a new regime. It reached 3.5 in one
+    /// of 40 simulations of 100 000 tasks without any change. All nodes see the same runs, so the quorum does not
+    /// prevent such a false alarm.
     pub drift_z: f64,
-    /// Standard deviations that are enough to second another origin's vote.
+    /// The z-score needed to second another origin's vote.
     pub drift_second_z: f64,
-    /// Standard deviations that are enough for an own vote where a sibling has broken of late.
+    /// The z-score needed to start a vote if a sibling signal has recently drifted.
     pub drift_sibling_z: f64,
-    /// Standard deviations that are enough for an own vote under the alarm.
+    /// The z-score needed to start a vote during the drift alarm.
     pub drift_alarm_z: f64,
-    /// By how many standard deviations runs of several scopes have to disappoint together to raise the alarm.
+    /// The combined z-score of the shortfall in several scopes that raises the drift alarm.
     pub alarm_z: f64,
-    /// By how many the siblings of a broken signal have to disappoint together for a vote that their scope has turned.
+    /// The combined z-score of the shortfall of a drifted signal's siblings that triggers a vote that the whole scope
+    /// has changed.
     pub turn_z: f64,
-    /// Least earlier runs for each of these comparisons, and least late ones to tell whether a signal has broken.
+    /// Minimum number of earlier runs for each drift test, and of recent runs for the test of a single signal.
     pub drift_runs_min: f64,
-    /// What the evidence of a scope's signals is worth once the scope has turned.
+    /// The factor by which the evidence of a scope's signals is discounted after the whole scope has changed.
     pub sibling_keep: f64,
-    /// Up to this deviation an origin is believed whole; from `trust_z_none` on not at all; linear between.
+    /// The z-score up to which an origin is fully trusted. Trust then falls linearly to zero at `trust_z_none`.
     pub trust_z_full: f64,
-    /// See [`Params::trust_z_full`].
+    /// The z-score at which trust reaches zero; see [`Params::trust_z_full`].
     pub trust_z_none: f64,
-    /// Passes of the reweighting.
+    /// Number of passes of the reweighted trust test.
     pub trust_passes: u32,
     /// Weight of evidence from another bundle of the same model family.
     pub weight_same_family: f64,
-    /// Weight of evidence from another family.
+    /// Weight of evidence from another model family.
     pub weight_other_family: f64,
-    /// Least pseudo-runs that evidence from elsewhere is capped at.
+    /// Lower limit on the cap for remote evidence, in runs.
     pub remote_cap_min: f64,
-    /// Most signals of one run.
+    /// Maximum number of signals per run.
     pub slots_max: u32,
-    /// Most tokens of one run's signals.
+    /// Maximum number of tokens for one run's signals.
     pub tokens_max: u32,
-    /// Share of slots that little-shown signals get.
+    /// Share of slots that explore rarely shown signals.
     pub probation_share: f64,
-    /// Share of chosen signals that are withheld at random to measure them.
+    /// Share of selected signals that are withheld at random to measure their effect.
     pub audit_share: f64,
-    /// Share of runs that are shown nothing at all.
+    /// Share of runs in the control group, which are shown nothing.
     pub control_share: f64,
-    /// Least keyword similarity, 0 to 1, of a lesson that matches a task.
+    /// Minimum keyword similarity, from 0 to 1, for a lesson to match a task.
     pub relevance_min: f64,
-    /// Most lessons of one tenant in one scope tree.
+    /// Maximum number of lessons per tenant and scope tree.
     pub lessons_max: usize,
-    /// Least sum of that similarity and the cosine of the embeddings, where there are embeddings.
+    /// Minimum sum of the keyword similarity and the embedding cosine for a lesson to match, if embeddings are
+    /// available.
     pub similarity_min: f64,
-    /// Most unreported receipts of one external caller.
+    /// Maximum number of unreported receipts per external caller.
     pub open_receipts_max: usize,
-    /// Time after which such a receipt expires.
+    /// Time after which an unreported receipt expires.
     pub receipt_life_ms: u64,
 }
 

@@ -1,8 +1,9 @@
-//! Reads the archives that callers send: tar, tar.gz and zip.
+//! Reader for uploaded archives: tar, tar.gz and zip.
 //!
-//! An archive is untrusted, and is read twice. The first pass writes nothing: it checks names and sizes and resolves links
-//! against the archive's own names, never against a disk. The second pass delivers the content of the files that the caller
-//! selected. Callers therefore create only regular files, and a link can precede its target or point to a hidden file.
+//! An archive is untrusted, and is read twice. The first pass writes nothing: it checks names and sizes and resolves
+//! links against the archive's own names, never against the file system. The second pass delivers the content of the
+//! files that the caller selected. Callers therefore create only regular files, and a link can precede its target or
+//! point to a hidden file.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek};
@@ -31,51 +32,53 @@ pub struct ArchiveLimits {
     pub file_bytes_max: u64,
 }
 
-/// An archive in any supported format. Every problem with it is a [`StoreError::Invalid`].
+/// A reader for an archive in any supported format. All problems with the archive are reported as
+/// [`StoreError::Invalid`].
 pub struct Archive<R> {
     source: R,
     limits: ArchiveLimits,
 }
 
-/// A name in an archive that is not a directory.
+/// An archive entry other than a directory.
 #[derive(Debug, Clone)]
 pub struct ArchiveEntry {
     /// The relative path, without `.` or `..`. A caller may change it before extracting.
     pub name: PathBuf,
-    /// The content, or the reason why there is none.
+    /// The content, or the reason why the entry cannot be extracted.
     content: Result<Content, &'static str>,
 }
 
-/// The type of a member.
+/// The type of an archive member.
 enum Kind {
     /// A file with its declared unpacked size.
     File {
         bytes: u64,
     },
     Directory,
-    /// A further name for an earlier member.
+    /// A hard link to an earlier member.
     HardLink(Vec<u8>),
     SymbolicLink(Vec<u8>),
     /// A device or a pipe.
     Special,
 }
 
-/// The member that holds a file's bytes.
+/// A reference to the archive member that holds a file's bytes.
 #[derive(Debug, Clone, Copy)]
 struct Content {
     member: usize,
     bytes: u64,
-    /// Whether it replaced an earlier file of the same name.
+    /// Whether this member replaced an earlier file of the same name.
     is_repeated: bool,
 }
 
 impl ArchiveEntry {
-    /// Returns whether a part of the name starts with a dot, like `.git`, `.DS_Store` and the `._NAME` files of macOS.
+    /// Returns whether any path component starts with a dot, like `.git`, `.DS_Store` and the `._NAME` files of macOS.
     pub fn is_hidden(&self) -> bool {
         tree::is_hidden(self.name.as_os_str().as_encoded_bytes())
     }
 
-    /// Returns whether it is the one readable `.gitignore` of a visible directory.
+    /// Returns whether this is a readable `.gitignore` that is in a visible directory and appears only once in the
+    /// archive.
     pub(crate) fn is_ignore_file(&self) -> bool {
         let is_visible = |parent: &Path| !tree::is_hidden(parent.as_os_str().as_encoded_bytes());
         self.name.ends_with(".gitignore")
@@ -91,7 +94,7 @@ impl ArchiveEntry {
 }
 
 impl<R: Read + Seek> Archive<R> {
-    /// Wraps a source, whose format is detected from its first bytes.
+    /// Wraps `source`. The format is detected from its first bytes.
     pub const fn new(source: R, limits: ArchiveLimits) -> Self {
         Self { source, limits }
     }
@@ -118,8 +121,9 @@ impl<R: Read + Seek> Archive<R> {
         tree.entries()
     }
 
-    /// Calls `store` once for each distinct content of these entries, with all of its names. `store` must read the content to
-    /// its end, where a truncated or damaged one fails. Limits are checked first, and count every name.
+    /// Calls `store` once for each distinct content among `entries`, with all names that share it. `store` must read to
+    /// the end, so that truncation and corruption are detected. Limits are checked first, and shared content counts
+    /// once per name.
     pub fn extract(
         &mut self,
         entries: &[ArchiveEntry],
@@ -164,7 +168,7 @@ impl ArchiveLimits {
     }
 }
 
-/// A content that must have exactly the size that the archive declared, since the limits were checked against that.
+/// A reader that fails unless the content has exactly its declared size, which the limits were checked against.
 struct Exact<'a> {
     inner: &'a mut dyn Read,
     left: u64,

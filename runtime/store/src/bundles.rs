@@ -1,7 +1,7 @@
-//! Bundles that callers have pushed: the body of each in a file that is called by its hash, apart for each tenant.
+//! Storage for pushed bundles: one content-addressed file per bundle, in a directory per tenant.
 //!
-//! They lie apart from the documents that callers send. Those go when no job has read them for long, and a bundle stays as
-//! long as a name may lead to it.
+//! Bundles are stored separately from uploaded documents. An upload is removed when no job has read it for a long time,
+//! whereas a bundle is retained as long as a name may refer to it.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -14,10 +14,9 @@ use anthill_contracts::ports::store::StoreError;
 use crate::sqlite::directory;
 use crate::sqlite::failure::io_failure;
 
-/// How the name of every body ends.
 const ENDING: &str = "bundle";
 
-/// The extension of a body while it is written.
+/// The extension of a bundle file while it is being written.
 pub(crate) const DRAFT_ENDING: &str = "part";
 
 /// The pushed bundles of a data directory.
@@ -26,23 +25,23 @@ pub struct BundleFolder {
 }
 
 impl BundleFolder {
-    /// Those of a data directory that this process holds.
+    /// Creates a handle for the data directory `dir`, which this process must have locked.
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned() }
     }
 
-    /// Where the body with this address lies, if it is kept for the tenant.
+    /// Returns the path of the tenant's bundle with this digest. The file may not exist.
     pub fn place(&self, tenant: &TenantId, address: Digest) -> PathBuf {
         let name = format!("{}.{ENDING}", name_of(address));
         self.home(tenant).join(name)
     }
 
-    /// Where everything lies that is kept for a tenant, if anything is.
+    /// Returns the directory of the tenant's bundles, which may not exist.
     pub(crate) fn home(&self, tenant: &TenantId) -> PathBuf {
         self.root().join(tenant.as_str())
     }
 
-    /// Keeps a body for a tenant. Answers when it is durable; blocks on the disk.
+    /// Stores a bundle for a tenant. Blocks until it is durable.
     pub fn keep(&self, tenant: &TenantId, body: &Blob) -> Result<(), StoreError> {
         let place = self.place(tenant, body.digest());
         let home = self.home(tenant);
@@ -55,7 +54,8 @@ impl BundleFolder {
             .try_for_each(|folder| directory::sync(folder))
     }
 
-    /// Reads a body at its place; nothing where another file or a folder lies there. Blocks on the disk.
+    /// Reads the bundle at `place` and verifies its digest. Returns `None` if the path is not a bundle file. Blocks on
+    /// disk I/O.
     pub fn read(place: &Path) -> Option<Result<Blob, StoreError>> {
         let is_body = place.extension() == Some(OsStr::new(ENDING)) && place.is_file();
         is_body.then(|| {

@@ -1,4 +1,5 @@
-//! The rules for control rows that every engine shares: their limits, versions and hashes. The audit log's are in [`trail`].
+//! Engine-independent rules for control rows: limits, versions and hashes. The rules for the audit log are in
+//! [`trail`].
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace};
@@ -6,11 +7,9 @@ use anthill_contracts::ports::store::StoreError;
 
 pub mod trail;
 
-/// A row as it was read, with its hash.
+/// A control row with its stored hash, not yet verified.
 pub struct StoredRow {
-    /// The row.
     pub row: ControlRow,
-    /// The hash that was stored with it.
     pub hash: Vec<u8>,
 }
 
@@ -26,7 +25,7 @@ impl StoredRow {
         Err(StoreError::Corrupt { detail })
     }
 
-    /// Returns the row for a list: without its value if it is damaged.
+    /// Returns the row for a listing, with an empty value if it does not match its hash.
     pub fn listed(mut self, space: ControlSpace) -> ControlRow {
         if self.hash != hash_of(space, &self.row) {
             self.row.value = Vec::new();
@@ -35,7 +34,8 @@ impl StoredRow {
     }
 }
 
-/// Returns a row with the version that a swap gives it, or `None` if no stored row can have its version.
+/// Returns `row` with its version incremented for a compare-and-swap, or `None` if that version is out of range. Fails
+/// if the name or value has an invalid size.
 pub fn successor(row: ControlRow) -> Result<Option<ControlRow>, StoreError> {
     let name = row.name.len();
     let value = row.value.len();
@@ -51,7 +51,7 @@ pub fn successor(row: ControlRow) -> Result<Option<ControlRow>, StoreError> {
     Ok(version.map(|version| ControlRow { version, ..row }))
 }
 
-/// Whether a row can have this version: the engines' numbers are signed.
+/// Whether `version` fits in the signed integers that the engines store.
 pub fn is_version(version: u64) -> bool {
     i64::try_from(version).is_ok()
 }

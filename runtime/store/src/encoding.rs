@@ -1,14 +1,15 @@
-//! The body of a frame: one byte for the oldest format that holds its events, then the events as `MessagePack`.
+//! The encoding of a frame's body: one byte for the oldest format that can represent its events, then the events as
+//! `MessagePack`.
 //!
-//! The format is outside the encoding, so that an older program can tell newer data from damage. A frame that uses no new feature stays
-//! readable for it, which is what lets two versions share a cluster.
+//! The format byte precedes the encoded data, so that an older version can distinguish newer data from corruption. A
+//! frame that uses no new feature remains readable by older versions, which lets two versions share a cluster.
 
 use anthill_contracts::job::event::{EVENT_FORMAT, JobEvent};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
 
-/// Most bytes of one frame's body: a plan with its longest list fits many times.
+/// Maximum size of a frame's body, in bytes. This is many times the size of a plan with the longest allowed list.
 pub(crate) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Encodes the body of a frame.
@@ -27,7 +28,8 @@ pub fn encode_events(events: &[JobEvent]) -> Result<Vec<u8>, StoreError> {
     Ok(body)
 }
 
-/// Decodes the body of a frame of this or an older version. `TooNew` holds only for a frame whose hash is intact.
+/// Decodes the body of a frame written by this or an older version. A `TooNew` error is reliable only if the frame's
+/// hash is intact.
 pub fn decode_events(body: &[u8]) -> Result<Vec<JobEvent>, StoreError> {
     let (&format, encoded) = body.split_first().ok_or_else(|| corrupt("a frame is empty"))?;
     if format > EVENT_FORMAT {
@@ -39,7 +41,7 @@ pub fn decode_events(body: &[u8]) -> Result<Vec<JobEvent>, StoreError> {
         return Err(corrupt("a frame has the invalid format 0"));
     }
     let (mut events, has_more) = match stored::decode_events(encoded) {
-        // A newer version writes an older format only as this one would.
+        // Newer versions write an older format exactly as this one does, so this must be corruption.
         Err(_) if format < EVENT_FORMAT => {
             return Err(corrupt(&format!("a frame of format {format} does not decode")));
         }
@@ -54,7 +56,8 @@ pub fn decode_events(body: &[u8]) -> Result<Vec<JobEvent>, StoreError> {
     Ok(events)
 }
 
-/// Fills in the provider of a paused job. Format 1 has it only in the detail, in the wording of the releases that wrote it.
+/// Fills in the provider of a paused job. Format 1 has it only in the `detail` text, as worded by the releases that
+/// wrote that format.
 fn upgrade_format_1(event: &mut JobEvent) {
     if let JobEvent::JobPaused {
         reason: ReasonCode::ModelError,

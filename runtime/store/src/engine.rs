@@ -1,4 +1,4 @@
-//! The operations that a daemon needs of its store beyond the ports that jobs use: health probes, and following journals.
+//! The store operations that a daemon needs beyond the ports that jobs use, such as health probes and the change feed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 
 use crate::{Grown, SqliteStore};
 
-/// A store that a daemon runs on.
+/// A storage engine that a daemon can run on.
 pub trait Engine: Store {
     /// Returns the failure after which the store must be reopened, if any.
     fn failure(&self) -> Option<StoreError>;
@@ -19,37 +19,38 @@ pub trait Engine: Store {
     /// Waits until the read models include this process's appends. Returns `false` if they cannot be updated.
     fn projects(&self) -> BoxFuture<'_, bool>;
 
-    /// Waits until everything that was enqueued before is durable.
+    /// Waits until all previously enqueued writes are durable.
     fn writes(&self) -> Stored<'_, ()>;
 
-    /// Starts to note the jobs that this process appends to, for [`Self::grown`], and notes the jobs whose last frame is from this
-    /// time or later.
+    /// Starts tracking the jobs that this process appends to, for [`Self::grown`]. Jobs whose last frame is from
+    /// `since` or later are marked as changed at once.
     fn follow(&self, since: Timestamp) -> Stored<'_, ()>;
 
-    /// Waits until a job has grown since the last call of [`Self::grown`].
+    /// Waits until a job has been appended to since the last call of [`Self::grown`].
     fn grows(&self) -> BoxFuture<'_, ()>;
 
-    /// Returns the jobs that have grown since the last call, with their new frames if these are still in memory.
+    /// Returns the jobs appended to since the last call, with their new frames if these are still in memory.
     fn grown(&self) -> Grown;
 
-    /// Returns the jobs whose last frame, from any process, is from this time or later, and possibly some more. Each has the number of
-    /// its last frame, if that is known.
+    /// Returns the jobs whose last frame, from any process, is from `since` or later, and possibly some more. Each
+    /// comes with the sequence number of its last frame, if known.
     fn changed_since(&self, since: Timestamp) -> Stored<'_, Vec<(JobId, Option<u64>)>>;
 
-    /// Returns the jobs that have grown since the last call, if the store knows them without a search. It has one caller.
+    /// Returns the jobs appended to since the last call, if the store knows them without a query. Supports only one
+    /// consumer.
     fn take_changed(&self) -> Option<BTreeSet<JobId>> {
         None
     }
 
-    /// Returns the numbers of those of these frames that a node with another name appended.
+    /// Returns the sequence numbers in the range whose frames were appended by a node with a different name.
     fn foreign_frames(&self, _job_id: JobId, _seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
         Box::pin(async { Ok(BTreeSet::new()) })
     }
 
-    /// Adds costs that belong to no job to a tenant's spending in the hour that starts then.
+    /// Adds costs that belong to no job to a tenant's spending in the hour that starts at `hour`.
     fn book(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> Stored<'_, ()>;
 
-    /// Clears the store's own files of what was removed. A database server does that itself.
+    /// Erases deleted data from the store's files. Does nothing by default, because a database server does this itself.
     fn scrub(&self, _depth: Scrub) -> Stored<'_, ()> {
         Box::pin(async { Ok(()) })
     }
@@ -57,7 +58,8 @@ pub trait Engine: Store {
     /// Returns the tenants that have jobs. A tenant whose first job has just started may be missing.
     fn tenants(&self) -> Stored<'_, BTreeSet<TenantId>>;
 
-    /// Returns those of these jobs that certainly have no journal. A new or damaged journal counts as one.
+    /// Returns the subset of `jobs` that certainly have no journal. Jobs with a new or corrupt journal are not
+    /// included.
     fn without_journal(&self, jobs: Vec<JobId>) -> Stored<'_, BTreeSet<JobId>>;
 }
 

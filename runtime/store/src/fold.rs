@@ -1,8 +1,8 @@
-//! What people see of a job: the rows of its projections, made of the one fold of its journal.
+//! Computes the rows of a job's projections by folding its journal.
 //!
-//! The projector, a reader whose projection lags behind, and the test of both make them here, so a row means the same
-//! wherever it comes from. What an event means is decided in [`JobState`]; this file says which rows it changes, and
-//! hands out what only grows (steps, versions, reviews, memos) through the [`Delta`].
+//! The projector, readers whose projection lags behind, and their tests all use this code, so a row means the same
+//! whatever its source. [`JobState`] defines what an event means. This module determines which rows the event changes,
+//! and emits append-only data (steps, versions, reviews, memos) through the [`Delta`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeBounds;
@@ -30,7 +30,7 @@ use unjudged::Unjudged;
 mod calls;
 mod unjudged;
 
-/// A job's rows that may still change.
+/// The fold of one job's journal, from which its mutable rows are computed.
 #[derive(Debug, Clone)]
 pub struct JobFold {
     head: Digest,
@@ -39,13 +39,13 @@ pub struct JobFold {
     state: JobState,
     submitted_at: Option<Timestamp>,
     updated_at: Timestamp,
-    /// When each task and its last attempt began and when it ended, by its position.
+    /// Start and end times, indexed by task position.
     times: Vec<Times>,
     steps: u64,
-    /// What models have cost within each hour, by its start.
+    /// Model costs per hour, keyed by the start of the hour.
     costs: BTreeMap<Timestamp, Costs>,
     spending: Vec<DailySpending>,
-    /// What is set aside for the models of steps under way, and in which hour they were asked, where they were.
+    /// The model budget reserved for each step in flight, and the hour in which its request was sent, if it was.
     held: BTreeMap<StepId, (Amount, Option<Timestamp>)>,
     versions: HashMap<(ArtifactId, u32), VersionEntry>,
     /// One element for each ledger entry.
@@ -68,7 +68,7 @@ struct VersionEntry {
     reviews: u64,
 }
 
-/// What some frames changed.
+/// The projection changes caused by one or more frames.
 #[derive(Debug, Clone, Default)]
 pub struct Delta {
     /// Positions of tasks that are new or changed.
@@ -79,42 +79,35 @@ pub struct Delta {
     pub steps: Vec<(u64, StepRow)>,
     /// New versions with their positions, without reviews.
     pub artifacts: Vec<(u64, ArtifactRow)>,
-    /// New reviews.
     pub reviews: Vec<ReviewEntry>,
-    /// New memos.
     pub memos: Vec<MemoEntry>,
-    /// Hours whose costs have changed, by their starts.
+    /// Start times of the hours whose costs have changed.
     pub hours: BTreeSet<Timestamp>,
-    /// Whether there is a plan now, or another one.
+    /// Whether a plan was proposed or patched.
     pub has_new_plan: bool,
 }
 
-/// A review with its place.
+/// A review and its position in the projection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReviewEntry {
-    /// Position of the version.
+    /// Position of the reviewed artifact version.
     pub artifact: u64,
     /// Number of the review within the version, from 0.
     pub number: u64,
-    /// The review.
     pub review: Review,
 }
 
-/// A memo with what it is found by.
+/// A memo and its lookup key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemoEntry {
-    /// Whose it is.
     pub tenant: TenantId,
-    /// Its key.
     pub key: Digest,
     /// When the task ended.
     pub at: Timestamp,
-    /// The finished work.
     pub memo: Memo,
 }
 
 impl JobFold {
-    /// A job of which nothing is known.
     pub fn new(job_id: JobId) -> Self {
         Self {
             head: crate::journal::GENESIS,
@@ -135,38 +128,36 @@ impl JobFold {
         }
     }
 
-    /// Number of the last frame in it.
+    /// Returns the sequence number of the last applied frame.
     pub const fn seq(&self) -> u64 {
         self.seq
     }
 
-    /// Hash of the last frame in it.
+    /// Returns the hash of the last applied frame.
     pub const fn head(&self) -> Digest {
         self.head
     }
 
-    /// Where the job stands.
     pub const fn status(&self) -> JobStatus {
         self.state.status
     }
 
-    /// How many tasks are known.
     pub const fn task_count(&self) -> usize {
         self.state.tasks.len()
     }
 
-    /// Its tenant, once it was submitted.
+    /// Returns `None` until the job has been submitted.
     pub fn tenant(&self) -> Option<&TenantId> {
         self.state.spec.as_ref().map(|spec| &spec.tenant)
     }
 
-    /// What models have cost in the hours that began within this range.
+    /// Returns the model costs of the hours that start within `hours`.
     pub fn costs(&self, hours: impl RangeBounds<Timestamp>) -> Costs {
         let costs = self.costs.range(hours);
         costs.fold(Costs::default(), |sum, (_, costs)| sum.plus(*costs))
     }
 
-    /// The job's row, once it was submitted.
+    /// Returns the job's row, or `None` until the job has been submitted.
     pub fn job(&self) -> Option<JobRow> {
         let state = &self.state;
         let spec = self.state.spec.as_ref()?;
@@ -219,12 +210,12 @@ impl JobFold {
         })
     }
 
-    /// The plan, without a node before there is one.
+    /// Returns the plan, or an empty one if there is none yet.
     pub fn plan(&self) -> Plan {
         self.state.plan.clone().unwrap_or_default()
     }
 
-    /// The row of the task at a position, in the order in which tasks became known.
+    /// Returns the row of the task at `position`. Tasks are numbered in order of first appearance.
     pub fn task(&self, position: usize) -> TaskRow {
         let task_id = self.state.tasks.id_at(position);
         let task = &self.state.tasks[position];
@@ -284,14 +275,13 @@ impl JobFold {
         })
     }
 
-    /// All rows of tasks.
     pub fn tasks(&self) -> Vec<TaskRow> {
         (0..self.task_count())
             .map(|position| self.task(position))
             .collect()
     }
 
-    /// Takes the next frame in.
+    /// Applies the next frame, and adds its changes to `delta`.
     pub fn apply(&mut self, frame: Frame, delta: &mut Delta) {
         assert_eq!(frame.seq, self.seq + 1, "a journal is folded frame by frame");
         self.seq = frame.seq;
@@ -333,7 +323,7 @@ impl JobFold {
         }
         let times = &mut self.times[position];
         match status {
-            // Between its end and its new beginning it was not worked on.
+            // The task was reopened. Reset its times, so that the gap does not count as work.
             TaskStatus::Pending if times.ended.is_some() => *times = Times::default(),
             TaskStatus::Pending => {}
             TaskStatus::Running => {
@@ -345,7 +335,8 @@ impl JobFold {
         }
     }
 
-    /// Hands out what an event adds to the lists that only grow. `changed` is the task that it has changed, if any.
+    /// Adds an event's append-only rows to `delta`, and updates the costs. `changed` is the position of the task that
+    /// the event changed, if any.
     fn list(&mut self, event: JobEvent, at: Timestamp, changed: Option<usize>, delta: &mut Delta) {
         match event {
             JobEvent::JobSubmitted { .. } => {
@@ -371,7 +362,7 @@ impl JobFold {
             }
             JobEvent::StepAsked { step_id, .. } => self.ask(step_id, at, delta),
             JobEvent::BudgetReleased { step_id, .. } => self.give_back(step_id, delta),
-            // What was set aside stays among the costs. Earlier versions have not recorded that it was asked for.
+            // The reserved amount remains charged. Older versions did not journal that the request was sent.
             JobEvent::StepLost { step_id, .. } => {
                 self.ask(step_id, at, delta);
                 if let Some((amount, asked)) = self.held.remove(&step_id) {
@@ -441,7 +432,8 @@ impl JobFold {
         }
     }
 
-    /// Counts what a step may cost from now on: nothing else tells of it if its process dies.
+    /// Counts a step's reservation as an unknown cost once its request is sent, because nothing else records the cost
+    /// if the process dies.
     fn ask(&mut self, step_id: StepId, at: Timestamp, delta: &mut Delta) {
         if let Some((amount, asked @ None)) = self.held.get_mut(&step_id) {
             let hour = at.start_of_hour();
@@ -487,7 +479,8 @@ impl JobFold {
         entry.reviews += 1;
     }
 
-    /// Returns a model's answer under a key. A task has many such entries, so `id` takes the place of the task's.
+    /// Builds the cache entry for a model's response. A task has many such entries, so `id` is stored instead of the
+    /// task ID.
     fn answer_entry(&self, step: &StepRecord, key: Digest, id: [u8; 16], at: Timestamp) -> Option<MemoEntry> {
         Some(MemoEntry {
             key,
@@ -503,7 +496,7 @@ impl JobFold {
         })
     }
 
-    /// Finished work, as a later job finds it.
+    /// Builds the memo through which a later job can reuse a finished task.
     fn memo(&self, position: usize, key: Digest, at: Timestamp) -> Option<MemoEntry> {
         let task = &self.state.tasks[position];
         let spec = self.state.spec.as_ref()?;
@@ -511,7 +504,7 @@ impl JobFold {
             job_id: self.state.job_id,
             task_id: self.state.tasks.id_at(position),
             output: task.output?,
-            // Work that was itself taken over is worth what it cost when it was done.
+            // Reused work saves what it originally cost.
             cost: task.reused.as_ref().map_or(task.spent, |reuse| reuse.saved),
             score: task.score,
         };
@@ -524,7 +517,7 @@ impl JobFold {
     }
 }
 
-/// Versions with their reviews, from what a fold gave out.
+/// Attaches the reviews that a fold emitted to their artifact versions.
 pub fn join_reviews(artifacts: Vec<(u64, ArtifactRow)>, reviews: Vec<ReviewEntry>) -> Vec<ArtifactRow> {
     let mut of: HashMap<u64, Vec<ReviewEntry>> = HashMap::new();
     for entry in reviews {

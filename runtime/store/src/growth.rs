@@ -1,9 +1,9 @@
-//! Which journals grow, and by which frames, for a part of the process that follows all of them, such as the one that tells of
-//! traces.
+//! A change feed of journal appends, for in-process consumers that follow all jobs, such as the trace exporter.
 //!
-//! The ids of jobs are noted, each once, and with them their new frames as long as there is room: a follower that keeps up has
-//! nothing to read and to decode. One that falls behind is left the ids, and reads the journal. So it may take as long as it wants,
-//! holds up no writer and misses nothing. The way rejected was a queue of events alone: it has to drop some, or to wait.
+//! Each changed job is recorded once, and its new frames are buffered up to a size limit. A consumer that keeps up
+//! therefore reads and decodes nothing. One that falls behind gets only the job IDs and reads the journals, so it can
+//! be arbitrarily slow without blocking a writer or missing a frame. A plain event queue is not used, because it would
+//! have to drop events or block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,45 +15,43 @@ use tokio::sync::Notify;
 
 use crate::tail::Appended;
 
-/// Most bytes of all frames that wait for the follower, as they are encoded.
+/// Maximum total encoded size of the buffered frames, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Maximum number of ids that wait for [`Growth::take_ids`].
+/// Maximum number of job IDs buffered for [`Growth::take_ids`].
 const IDS_MAX: usize = 100_000;
 
-/// The jobs that have grown, each with its new frames: all of them in their order, or none where they are to be read.
+/// The changed jobs, each with all of its new frames in order. An empty list means that the frames must be read from
+/// the journal.
 pub type Grown = BTreeMap<JobId, Vec<NewFrame>>;
 
-/// A frame that was appended just now.
+/// A newly appended frame.
 #[derive(Debug, Clone)]
 pub struct NewFrame {
-    /// Its number within the job.
     pub seq: u64,
-    /// When it was appended.
     pub at: Timestamp,
-    /// What happened, in order.
     pub events: Arc<[JobEvent]>,
 }
 
-/// What has grown since it was last taken.
+/// Collects journal appends until a consumer takes them.
 #[derive(Debug, Default)]
 pub struct Growth {
-    /// `None` as long as it is not followed.
+    /// `None` until the feed is started.
     noted: Mutex<Option<Noted>>,
     grown: Notify,
-    /// The jobs for a second follower, which needs no frames; `None` while they are not noted.
+    /// The changed jobs for a second consumer, which needs no frames. `None` while they are not tracked.
     ids: Mutex<Option<BTreeSet<JobId>>>,
 }
 
 #[derive(Debug, Default)]
 struct Noted {
     jobs: Grown,
-    /// Bytes of all frames that came, those that were not kept among them.
+    /// Total size of all frames received, whether buffered or not.
     bytes: usize,
 }
 
 impl Noted {
-    /// Keeps a frame, where there is room.
+    /// Buffers a frame. If this exceeds the size limit, drops all buffered frames instead.
     fn keep(&mut self, frame: &Appended) {
         let had_room = self.bytes <= BYTES_MAX;
         self.bytes += frame.bytes;
@@ -72,12 +70,12 @@ impl Noted {
 }
 
 impl Growth {
-    /// Notes from now on which jobs grow.
+    /// Starts tracking appends.
     pub fn begin(&self) {
         self.lock().get_or_insert_default();
     }
 
-    /// Frames of these jobs are durable. Those that are at hand come along.
+    /// Records durable appends to `jobs`. `frames` holds the appended frames that are available in memory.
     pub fn note(&self, jobs: impl IntoIterator<Item = JobId>, frames: &[Appended]) {
         let jobs: Vec<JobId> = jobs.into_iter().collect();
         let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
@@ -97,27 +95,27 @@ impl Growth {
         }
     }
 
-    /// Waits until there is a job to take.
+    /// Waits until there are appends to take.
     pub async fn wait(&self) {
         while self.lock().as_ref().is_none_or(|noted| noted.jobs.is_empty()) {
             self.grown.notified().await;
         }
     }
 
-    /// What has grown since this was called before.
+    /// Returns the appends since the last call.
     pub fn take(&self) -> Grown {
         let noted = self.lock().as_mut().map(std::mem::take);
         noted.unwrap_or_default().jobs
     }
 
-    /// Returns the jobs that have grown since the last call; `None` at the first call, or if they were too many.
+    /// Returns the jobs appended to since the last call, or `None` on the first call or if there were too many.
     pub fn take_ids(&self) -> Option<BTreeSet<JobId>> {
         let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
         ids.replace(BTreeSet::new())
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Noted>> {
-        // Nothing panics while it is held.
+        // Nothing panics while the lock is held.
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

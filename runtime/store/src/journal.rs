@@ -1,8 +1,8 @@
-//! The journal's verdicts, pure: who may append, which number comes next, and how frames are chained.
+//! The pure rules of the journal: who may append, which sequence number comes next, and how frames are chained.
 //!
-//! An engine asks [`JournalHead::admit`] before it writes, and holds its answers in an [`AckGate`] until the write is
-//! durable. Both are used by the `SQLite` engine and by the simulator, so that what the simulator proves is what runs.
-//! Nothing here reads a clock, draws a number or touches a disk.
+//! An engine calls [`JournalHead::admit`] before it writes, and buffers its acknowledgements in an [`AckGate`] until
+//! the write is durable. The `SQLite` engine and the simulator use both types, so the simulator tests the production
+//! logic. This module uses no clock, randomness or I/O.
 
 use std::sync::LazyLock;
 
@@ -18,46 +18,43 @@ mod link;
 
 pub use link::{Flaw, Link, RawFrame, WalkError};
 
-/// What stands before the first frame of every journal.
+/// The predecessor hash of the first frame of every journal.
 pub const GENESIS: Digest = Digest::from_bytes([0; 32]);
 
-/// Most frames of one job.
+/// Maximum number of frames per job.
 pub const SEQ_MAX: u64 = u32::MAX as u64;
 
-/// Separates the chain's hashes from every other use of the hash function; its number follows the chain's format.
+/// Domain separator for the chain's hashes. Its version is that of the chain format.
 const CHAIN_CONTEXT: &str = "anthill 2026 journal frame v1";
 
-/// Deriving the key costs a hash of its own, so it is done once.
+/// A hasher with the derived key, cached because the derivation costs an extra hash.
 static CHAIN: LazyLock<blake3::Hasher> = LazyLock::new(|| blake3::Hasher::new_derive_key(CHAIN_CONTEXT));
 
-/// Where a job's journal stands: its fence, and the last frame of its chain.
+/// The current epoch and last frame of a job's journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct JournalHead {
     /// The epoch that owns the job; 0 before the first lease.
     pub epoch: u64,
-    /// Number of the last frame; 0 where there is none.
+    /// Sequence number of the last frame; 0 if the journal is empty.
     pub last_seq: u64,
-    /// Hash of the last frame; [`GENESIS`] where there is none.
+    /// Hash of the last frame; [`GENESIS`] if the journal is empty.
     pub head: Digest,
 }
 
-/// Why an append is refused. A refusal changes nothing and harms no other append.
+/// The reason why an append is rejected. A rejection changes nothing and does not affect other appends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Verdict {
     /// Another epoch owns the job.
-    Fenced {
-        /// The epoch that owns it.
-        current: u64,
-    },
-    /// The frame's number is not the next one.
+    Fenced { current: u64 },
+    /// The frame's sequence number is not the next one.
     OutOfOrder {
-        /// The last frame's.
+        /// Sequence number of the journal's last frame.
         last: u64,
     },
 }
 
 impl Verdict {
-    /// The refusal as the port tells it.
+    /// Converts the rejection of the given append into a store error.
     pub const fn refusal(self, job_id: JobId, epoch: u64, seq: u64) -> StoreError {
         match self {
             Self::Fenced { current } => StoreError::Fenced {
@@ -71,20 +68,21 @@ impl Verdict {
 }
 
 impl JournalHead {
-    /// A job of which nothing is known.
+    /// The head of a job with no lease and no frames.
     pub const EMPTY: Self = Self {
         epoch: 0,
         last_seq: 0,
         head: GENESIS,
     };
 
-    /// Gives the job to a new owner and answers its epoch, which is higher than every earlier one.
+    /// Grants the job to a new owner and returns the new epoch, which is higher than all earlier ones.
     pub fn grant(&mut self) -> u64 {
         self.epoch += 1;
         self.epoch
     }
 
-    /// Whether a frame of this epoch and number may be appended. An epoch that was never granted is refused as well.
+    /// Checks that a frame with this epoch and sequence number may be appended. An epoch that was never granted is also
+    /// rejected.
     pub const fn admit(&self, epoch: u64, seq: u64) -> Result<(), Verdict> {
         if epoch != self.epoch || epoch == 0 {
             return Err(Verdict::Fenced { current: self.epoch });
@@ -95,7 +93,7 @@ impl JournalHead {
         Ok(())
     }
 
-    /// Moves on to an admitted frame.
+    /// Advances the head to an admitted frame.
     pub fn advance(&mut self, header: &FrameHeader, hash: Digest) {
         assert_eq!(
             header.seq,
@@ -107,21 +105,17 @@ impl JournalHead {
     }
 }
 
-/// What the chain covers beside a frame's body.
+/// The frame metadata that the chain hash covers in addition to the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FrameHeader {
-    /// The job.
     pub job_id: JobId,
-    /// The frame's number.
     pub seq: u64,
-    /// The writer's fence.
     pub epoch: u64,
-    /// When it was appended.
     pub at: Timestamp,
 }
 
 impl FrameHeader {
-    /// Returns the header of an append, unless its time cannot be stored.
+    /// Builds the header of an append. Fails if its timestamp is too large to store.
     pub fn of(append: &Append) -> Result<Self, StoreError> {
         let Append {
             job_id,
@@ -143,9 +137,9 @@ impl FrameHeader {
     }
 }
 
-/// The hash of a frame: over the hash before it, its header and its encoded body.
+/// Computes a frame's hash from the previous hash, its header and its encoded body.
 ///
-/// Every field but the last has a fixed length, so no two frames share the bytes that are hashed.
+/// Every field but the last has a fixed length, so different frames never produce the same hash input.
 pub fn chain(prev: Digest, header: &FrameHeader, body: &[u8]) -> Digest {
     let mut hasher = CHAIN.clone();
     hasher.update(prev.as_bytes()).update(header.job_id.as_bytes());
@@ -156,7 +150,7 @@ pub fn chain(prev: Digest, header: &FrameHeader, body: &[u8]) -> Digest {
     Digest::from_bytes(*hasher.finalize().as_bytes())
 }
 
-/// The hash that guards a snapshot.
+/// Computes the checksum of a snapshot.
 pub fn snapshot_hash(job_id: JobId, seq: u64, state: &[u8]) -> Digest {
     Digest::of_parts([
         b"snapshot v1".as_slice(),
@@ -176,7 +170,7 @@ pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The outputs of earlier jobs that an append names and does not bring.
+/// Returns the digests of earlier jobs' outputs that an append references but does not include as blobs.
 pub fn taken_over(append: &Append) -> Vec<Digest> {
     let is_brought = |digest: &Digest| append.blobs.iter().any(|blob| blob.digest() == *digest);
     let named = append.events.iter().filter_map(|event| match event {
@@ -190,7 +184,7 @@ pub fn taken_over(append: &Append) -> Vec<Digest> {
     named.filter(|digest| !is_brought(digest)).collect()
 }
 
-/// Holds answers back until what they acknowledge is durable. An engine that answers only through a gate cannot
+/// Buffers acknowledgements until their writes are durable. An engine that replies only through this gate cannot
 /// acknowledge before the sync.
 #[derive(Debug)]
 pub struct AckGate<T> {
@@ -204,18 +198,19 @@ impl<T> Default for AckGate<T> {
 }
 
 impl<T> AckGate<T> {
-    /// Holds an answer.
+    /// Buffers an acknowledgement until the next sync.
     pub fn hold(&mut self, answer: T) {
         self.held.push(answer);
     }
 
-    /// Everything written so far is durable: the answers may go out, in the order in which they came.
+    /// Releases the buffered acknowledgements in order. Call this once everything written so far is durable.
     #[must_use]
     pub fn synced(&mut self) -> Vec<T> {
         std::mem::take(&mut self.held)
     }
 
-    /// The write or the sync failed: callers that wait must hear that the outcome is unknown.
+    /// Releases the buffered acknowledgements after a failed write or sync. Their callers must be notified that the
+    /// outcome is unknown.
     #[must_use]
     pub fn failed(&mut self) -> Vec<T> {
         std::mem::take(&mut self.held)

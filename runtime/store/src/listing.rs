@@ -1,4 +1,4 @@
-//! The limits and sums of lists, which are the same in every engine.
+//! Row limits and aggregation for list queries, shared by all engines.
 
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::ports::calls::{CallFilter, OpenCalls};
@@ -11,7 +11,6 @@ pub(crate) const ROWS_DEFAULT: usize = 100;
 /// Maximum number of rows in a list of jobs.
 pub(crate) const JOBS_MAX: usize = 10_000;
 
-/// Returns the maximum number of jobs to list.
 pub fn jobs_max(filter: &JobFilter) -> usize {
     match filter.rows_max {
         0 => ROWS_DEFAULT,
@@ -19,7 +18,6 @@ pub fn jobs_max(filter: &JobFilter) -> usize {
     }
 }
 
-/// Returns the maximum number of calls to list.
 pub const fn calls_max(filter: &CallFilter) -> usize {
     match filter.rows_max {
         0 => ROWS_DEFAULT,
@@ -27,7 +25,7 @@ pub const fn calls_max(filter: &CallFilter) -> usize {
     }
 }
 
-/// Adds `count` calls in a state that needs a person, the oldest of which entered it at `since`.
+/// Adds `count` calls that await approval or are in doubt to `open`. The oldest of them entered `state` at `since`.
 pub fn add_open(open: &mut OpenCalls, state: CallState, count: u64, since: Timestamp) {
     if state == CallState::Waiting {
         open.waiting += count;

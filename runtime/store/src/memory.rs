@@ -1,4 +1,4 @@
-//! The knowledge of a node in memory, where nothing has to outlive the process.
+//! An in-memory knowledge store, for nodes that need no persistence.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,8 +10,8 @@ use anthill_contracts::ports::knowledge::{
 };
 use futures::future::BoxFuture;
 
-/// A store that forgets everything with its process. Clones of its `Arc` are one store, so what one node has left in
-/// it the next one finds.
+/// A knowledge store that lasts only as long as the process. Nodes that share it through an `Arc` see each other's
+/// data.
 #[derive(Debug, Default)]
 pub struct MemoryKnowledge {
     rows: Mutex<Rows>,
@@ -117,7 +117,7 @@ impl KnowledgeStore for MemoryKnowledge {
     }
 
     fn commit(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>> {
-        // Taken in at the call and not at the first poll: batches count in the order in which they are given.
+        // Apply the batch now rather than on the first poll, so that batches commit in call order.
         self.with(|rows| rows.commit(batch));
         Box::pin(async { Ok(()) })
     }

@@ -1,4 +1,4 @@
-//! The store's metrics: names, labels, and what they mean.
+//! The store's metrics: names, labels and descriptions.
 
 use ::metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram};
 
@@ -6,25 +6,25 @@ use ::metrics::{Unit, counter, describe_counter, describe_gauge, describe_histog
 pub const APPENDS: &str = "anthill_store_appends_total";
 /// Frames made durable.
 pub const FRAMES: &str = "anthill_store_frames_total";
-/// Bytes made durable, by `kind`: `frame` bodies, and `blob` bodies as stored.
+/// Bytes made durable, by `kind`: `frame` for frame bodies, and `blob` for blobs in their stored form.
 pub const BYTES: &str = "anthill_store_bytes_total";
 /// Appends in one commit.
 pub const BATCH: &str = "anthill_store_batch_appends";
-/// Seconds that a commit took, its sync included.
+/// Duration of a commit in seconds, including the sync.
 pub const COMMIT: &str = "anthill_store_commit_seconds";
-/// Appends that wait for the writer.
+/// Appends queued for the writer.
 pub const QUEUE: &str = "anthill_store_queue_appends";
-/// Seconds that copying the write-ahead log into the database took.
+/// Duration of a write-ahead log checkpoint, in seconds.
 pub const CHECKPOINT: &str = "anthill_store_checkpoint_seconds";
-/// Frames taken into the projections.
+/// Frames applied to the projections.
 pub const PROJECTED: &str = "anthill_store_projected_frames_total";
 
 /// Jobs that were removed.
 pub const REMOVED_JOBS: &str = "anthill_store_removed_jobs_total";
-/// Bytes of journals and bodies that were given back.
+/// Bytes of journals and blobs that were freed.
 pub const REMOVED_BYTES: &str = "anthill_store_removed_bytes_total";
 
-/// Tells the recorder what the metrics mean; called once by the composition root.
+/// Registers the metric descriptions with the recorder. Called once by the composition root.
 pub fn describe() {
     describe_counter!(
         APPENDS,
@@ -73,7 +73,8 @@ pub fn describe() {
     begin_at_zero();
 }
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Initializes the metrics. A counter that first appears with its first event shows no increase, so its alert would not
+/// fire.
 fn begin_at_zero() {
     for name in [FRAMES, PROJECTED, REMOVED_JOBS, REMOVED_BYTES] {
         counter!(name).increment(0);

@@ -1,4 +1,5 @@
-//! The data directory of a cluster's node. Its jobs are in the database, so a marker keeps commands from starting a second store here.
+//! The data directory of a cluster node. Its jobs are in the database, so a marker file prevents commands from starting
+//! a second store in it.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +17,8 @@ pub struct NodeDirectory {
 }
 
 impl NodeDirectory {
-    /// Locks a directory and marks it as a node's. Fails if it has a journal that was not moved to a cluster.
+    /// Locks `dir` and marks it as belonging to a cluster node. Fails if it has a journal that was not migrated to a
+    /// cluster.
     pub fn claim(dir: &Path) -> Result<Self, StoreError> {
         let mut claim = directory::claim(dir)?;
         if !Self::is_marked(dir) {
@@ -34,7 +36,7 @@ impl NodeDirectory {
         Ok(Self { _claim: claim })
     }
 
-    /// Marks a locked directory as a node's, durably, or replaces the marker's note.
+    /// Durably marks a locked directory as belonging to a cluster node, or replaces the marker's note.
     pub fn mark(dir: &Path, note: &str) -> Result<(), StoreError> {
         let text = format!("The jobs of this directory are in a PostgreSQL database.\n{note}");
         let draft = dir.join(format!(".tmp-{NODE_MARKER}"));
@@ -55,7 +57,7 @@ impl NodeDirectory {
         Ok(Some(text.lines().nth(1).unwrap_or_default().to_owned()))
     }
 
-    /// Whether a directory is marked as a node's.
+    /// Whether `dir` is marked as belonging to a cluster node.
     pub fn is_marked(dir: &Path) -> bool {
         dir.join(NODE_MARKER).is_file()
     }

@@ -26,7 +26,7 @@ pub struct Tables {
     commands: Vec<Command>,
 }
 
-/// The jobs of one tenant, so that a tenant at its limit costs a claim nothing.
+/// An index of one tenant's jobs, so that a claim can skip a tenant at its limit without scanning them.
 #[derive(Debug, Clone, Default)]
 struct TenantIndex {
     owned: BTreeSet<JobId>,
@@ -46,7 +46,7 @@ impl TenantIndex {
     }
 }
 
-/// Returns the rows of an `assign` as they are stored: the last one of each job, in the order of the ids.
+/// Normalizes the rows of an `assign` for storage: keeps the last row of each job, sorted by job ID.
 pub fn normalized(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
     let rows = rows.into_iter().map(|mut row| {
         if row.owner.is_some() {
@@ -60,7 +60,7 @@ pub fn normalized(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
     rows.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
-/// Whether a row is equivalent to none.
+/// Whether `row` is equivalent to having no row.
 pub const fn is_blank(row: &Assignment) -> bool {
     row.owner.is_none() && row.wake_at.is_none() && row.deaths == 0
 }
@@ -91,7 +91,6 @@ impl Tables {
         Ok(())
     }
 
-    /// Returns the cards of the live nodes.
     pub fn cards(&self) -> BTreeMap<NodeId, NodeCard> {
         let nodes = self.nodes.iter();
         nodes
@@ -104,14 +103,14 @@ impl Tables {
         self.nodes.get(&node_id).map(|_| ()).ok_or(StoreError::LeaseLost)
     }
 
-    /// Raises the control version for a change in a space, and returns it.
+    /// Increments the control version after a change in `space`, and returns the new version.
     pub fn touch(&mut self, space: ControlSpace) -> u64 {
         let version = self.versions.values().max().map_or(1, |last| last + 1);
         self.versions.insert(space, version);
         version
     }
 
-    /// Renews a lease if asked to, and returns the state of the cluster.
+    /// Renews the node's lease if requested, and returns the state of the cluster.
     pub fn poll(&mut self, poll: Poll) -> Polled {
         if let Some(((heartbeat, _), renewal)) = self.nodes.get_mut(&poll.node_id).zip(poll.renewal) {
             heartbeat.renewals += 1;
@@ -130,7 +129,8 @@ impl Tables {
         }
     }
 
-    /// Removes a node, and returns the jobs whose journals are to be fenced; `None` if it stays or was gone already.
+    /// Removes a node, and returns the jobs whose journals must be fenced. Returns `None` if the node is unknown, or
+    /// has renewed its lease since it was seen to expire.
     pub fn depart(&mut self, node_id: NodeId, departure: Departure) -> Option<Vec<JobId>> {
         let (heartbeat, _) = self.nodes.get(&node_id)?;
         let deaths = match departure {
@@ -159,7 +159,7 @@ impl Tables {
         let job_id = acquisition.job_id;
         let tenant = &acquisition.tenant;
         self.check_live(node_id)?;
-        // Counted only under a limit: a daemon that starts acquires all open jobs at once.
+        // Count lazily, only if there is a limit: a starting daemon acquires all open jobs at once.
         let running = || self.tenants.get(tenant).map_or(0, TenantIndex::slots_taken);
         let row = self.jobs.get(&job_id).cloned();
         let row = row.unwrap_or_else(|| Assignment::new(job_id, tenant.clone()));
@@ -174,7 +174,7 @@ impl Tables {
         })
     }
 
-    /// Returns the number of due jobs by their needs.
+    /// Returns the number of due jobs, grouped by required resources.
     pub fn unclaimed(&self, now: Timestamp) -> BTreeMap<Resources, u64> {
         let mut counts = BTreeMap::<&Resources, u64>::new();
         for (_, job_id) in self.tenants.values().flat_map(|tenant| tenant.due(now)) {
@@ -186,7 +186,6 @@ impl Tables {
             .collect()
     }
 
-    /// Returns the queue of a tenant.
     pub fn queue(&self, tenant: &TenantId, now: Timestamp) -> TenantQueue {
         let queue = |jobs: &TenantIndex| TenantQueue {
             running: jobs.slots_taken(),
@@ -225,7 +224,6 @@ impl Tables {
         }
     }
 
-    /// Returns the row of a job.
     pub fn row(&self, job_id: JobId) -> Option<&Assignment> {
         self.jobs.get(&job_id)
     }
@@ -245,7 +243,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Returns those of these commands that exist, oldest first.
+    /// Returns the stored commands with these IDs, oldest first.
     pub fn commands(&self, ids: &[CommandId]) -> Vec<Command> {
         let found = self.commands.iter().filter(|command| ids.contains(&command.id));
         found.cloned().collect()
@@ -258,7 +256,6 @@ impl Tables {
         }
     }
 
-    /// Removes a command.
     pub fn forget(&mut self, id: CommandId) {
         self.commands.retain(|command| command.id != id);
     }

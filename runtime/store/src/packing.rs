@@ -1,4 +1,4 @@
-//! The stored form of a blob: compressed where that helps, and checked against its digest when it is read.
+//! The stored form of a blob: compressed if that saves space, and checked against its digest when read.
 
 use std::cell::RefCell;
 
@@ -6,10 +6,10 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::ports::store::StoreError;
 use zstd::bulk::Compressor;
 
-/// Longest body at all. It also bounds what a damaged length can make a reader allocate.
+/// Maximum size of a blob. It also limits how much a corrupt length can make a reader allocate.
 pub(crate) const BLOB_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Below this length compression does not pay for its header.
+/// Smaller blobs are not compressed, because the header would outweigh the saving.
 const COMPRESS_BYTES_MIN: usize = 128;
 
 /// The level at which the compressor still keeps up with the disk.
@@ -18,13 +18,12 @@ const COMPRESS_LEVEL: i32 = 3;
 /// The encoding of a stored blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packing {
-    /// Its own bytes.
     Plain,
     /// The output of [`pack`].
     Zstd,
 }
 
-/// Refuses a body that is too long to be kept.
+/// Rejects a blob that is too large to store.
 pub fn check_length(bytes: usize) -> Result<(), StoreError> {
     if bytes > BLOB_BYTES_MAX {
         let detail = format!("a blob of {bytes} bytes exceeds the limit of {BLOB_BYTES_MAX}");
@@ -33,7 +32,7 @@ pub fn check_length(bytes: usize) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Decodes a stored blob whose plain form has `bytes` bytes, and checks it against its digest.
+/// Decodes a stored blob whose uncompressed length is `bytes`, and checks it against its digest.
 pub fn restore(digest: Digest, stored: Vec<u8>, packing: Packing, bytes: usize) -> Result<Blob, StoreError> {
     if bytes > BLOB_BYTES_MAX {
         return Err(damaged(digest, "length exceeds the limit"));
@@ -52,11 +51,11 @@ pub fn restore(digest: Digest, stored: Vec<u8>, packing: Packing, bytes: usize) 
 }
 
 thread_local! {
-    /// Its tables take longer to set up than most bodies to compress.
+    /// Reused, because setting up its tables takes longer than compressing most blobs.
     static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
 }
 
-/// The compressed form, where it is shorter.
+/// Compresses `bytes`. Returns `None` if that would not save space.
 pub fn pack(bytes: &[u8]) -> Option<Vec<u8>> {
     if bytes.len() < COMPRESS_BYTES_MIN {
         return None;

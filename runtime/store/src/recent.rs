@@ -1,20 +1,21 @@
-//! Bodies that were written a moment ago, in memory.
+//! An in-memory cache of recently written blobs.
 //!
-//! What a job has just made is what it reads next: a critic the report, a writer the findings. From here they come
-//! without a thread, a query and a decompression. Only what is durable is kept, and the oldest goes first.
+//! A job usually reads next what it has just produced: a critic reads the report, and a writer the findings. A cache
+//! hit avoids a thread switch, a query and decompression. Only durable blobs are cached, and the oldest is evicted
+//! first.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::digest::{Blob, Digest};
 
-/// Most bytes of all bodies together.
+/// Maximum total size of the cached blobs, in bytes.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Longer bodies are not kept: one would push out many.
+/// Larger blobs are not cached, because each would evict many others.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// The bodies.
+/// A size-limited FIFO cache of blobs.
 #[derive(Debug, Default)]
 pub struct Recent(Mutex<Kept>);
 
@@ -27,7 +28,7 @@ struct Kept {
 }
 
 impl Recent {
-    /// Keeps bodies that are durable now.
+    /// Caches blobs that have become durable.
     pub fn keep(&self, blobs: Vec<Blob>) {
         let mut kept = self.lock();
         for blob in blobs {
@@ -49,12 +50,10 @@ impl Recent {
         }
     }
 
-    /// A body, if it is still here.
     pub fn find(&self, digest: Digest) -> Option<Blob> {
         self.lock().bodies.get(&digest).cloned()
     }
 
-    /// Lets go of everything.
     pub fn clear(&self) {
         *self.lock() = Kept::default();
     }

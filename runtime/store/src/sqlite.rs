@@ -1,4 +1,4 @@
-//! The `SQLite` engine of the store's port: what opens, what closes, and who does what.
+//! The `SQLite` implementation of the store port: startup, shutdown, and dispatch to the writer, projector and readers.
 //!
 //! ```text
 //! append ──> encode, compress ──> queue ──> writer thread ──> journal.db   (synchronous=FULL)
@@ -72,41 +72,41 @@ pub use knowledge::KnowledgeDb;
 pub use options::StoreOptions;
 pub use schema::check_formats;
 
-/// Bodies above this many bytes together are compressed on the blocking pool and not on the caller's thread.
+/// If an append's blobs total more bytes than this, they are compressed on the blocking pool instead of the caller's
+/// thread.
 const PREPARE_INLINE_BYTES_MAX: usize = 32 * 1024;
 
-/// How long a removal waits while the writer's queue is full.
+/// Delay before a removal is retried when the writer's queue is full.
 const REMOVAL_WAIT: Duration = Duration::from_millis(100);
 
-/// Journal, blobs and projections in one data directory.
+/// A store that keeps journals, blobs and projections in one data directory.
 pub struct SqliteStore {
     readers: Arc<Readers>,
     folder: Arc<BlobFolder>,
     path: String,
-    /// Held by the one audit that may be under way: it reads everything, and others want to read meanwhile.
+    /// Allows one audit at a time, because an audit reads everything and must not starve other readers.
     auditing: tokio::sync::Mutex<()>,
     owner: Option<Owner>,
 }
 
-/// What a store that may write has beside what every store has.
+/// The state that only a writable store has.
 struct Owner {
     writer: WriterHandle,
     inbox: Arc<Inbox>,
     recent: Arc<Recent>,
     health: Arc<Health>,
-    /// Held by the one sweep that may be under way.
     sweeping: tokio::sync::Mutex<()>,
     clock: Arc<dyn Clock>,
     checker: Arc<Checker>,
-    /// Whether a check has found `views.db` damaged.
     has_damaged_views: AtomicBool,
-    /// Whether it has passed a full check, now or before a clean shutdown, and nothing has suggested damage since.
+    /// Whether the store has passed a full check, in this run or before a clean shutdown, and nothing has suggested
+    /// corruption since.
     is_checked: AtomicBool,
     was_clean: bool,
     threads: Mutex<Option<Threads>>,
 }
 
-/// Dropped in this order: the lock goes last.
+/// The store's threads and directory lock. The field order ensures that the lock is dropped last.
 struct Threads {
     writer: JoinHandle<Connection>,
     projector: JoinHandle<Option<Connection>>,
@@ -114,13 +114,13 @@ struct Threads {
 }
 
 impl SqliteStore {
-    /// Opens a data directory for this process alone, and makes it where there is none.
+    /// Opens a data directory with an exclusive lock, creating it if necessary.
     pub fn open(dir: &Path, clock: Arc<dyn Clock>, options: StoreOptions) -> Result<Self, StoreError> {
         let mut claim = directory::claim(dir)?;
         schema::check_format(formats::JOURNAL, &claim.path)?;
         schema::check_format(formats::VIEWS, &claim.path)?;
         creation::create(&claim.path, VIEWS_FILE, views::set_up)?;
-        // It comes last: by the journal a reader knows that there is a store.
+        // Create the journal last, because readers take its presence to mean that the store exists.
         creation::create(&claim.path, JOURNAL_FILE, |conn| schema::migrate(conn, 0))?;
         directory::sync(&claim.path)?;
         claim.sign()?;
@@ -173,7 +173,7 @@ impl SqliteStore {
         })
     }
 
-    /// Opens a data directory for reading, also beside a process that writes to it. Takes no lock and makes nothing.
+    /// Opens a data directory for reading, even while another process writes to it. Takes no lock and creates nothing.
     pub fn open_read_only(dir: &Path) -> Result<Self, StoreError> {
         let path = directory::find(dir)?;
         let folder = Arc::new(BlobFolder::new(&path));
@@ -195,12 +195,13 @@ impl SqliteStore {
         directory::find(dir).is_ok()
     }
 
-    /// Why the store takes no writes any more; nothing where it does.
+    /// Returns the error that stopped the store from accepting writes, if any.
     pub fn failure(&self) -> Option<StoreError> {
         self.owner.as_ref()?.health.verdict().err()
     }
 
-    /// Runs one stage of a check of the whole data directory, on connections of its own. Closing the store ends it with an error.
+    /// Runs one stage of an integrity check of the data directory, on dedicated connections. Closing the store aborts
+    /// it with an error.
     pub async fn check(&self, stage: CheckStage) -> Result<Option<Damage>, StoreError> {
         let owner = self.owner()?;
         let checker = Arc::clone(&owner.checker);
@@ -234,7 +235,8 @@ impl SqliteStore {
         owner.is_some_and(|owner| owner.has_damaged_views.load(Ordering::Relaxed))
     }
 
-    /// Whether a read has failed in a way that suggests damage since the last call. Only a [check](Self::check) confirms it.
+    /// Returns whether a read has failed in a way that suggests corruption, and resets the flag. Only a
+    /// [check](Self::check) can confirm it.
     pub fn take_suspicion(&self) -> bool {
         let is_suspect = self.readers.is_suspect.swap(false, Ordering::Relaxed);
         if let Some(owner) = &self.owner {
@@ -243,8 +245,8 @@ impl SqliteStore {
         is_suspect
     }
 
-    /// Waits until the tables that people read are brought up to date. `false` while that fails: then reads
-    /// fold the journal, which takes long.
+    /// Waits until the projections are up to date. Returns `false` if they cannot be updated, in which case reads fall
+    /// back to slowly folding the journal.
     pub async fn projects(&self) -> bool {
         match &self.owner {
             Some(owner) => owner.inbox.works().await,
@@ -252,33 +254,34 @@ impl SqliteStore {
         }
     }
 
-    /// Waits until the writer of the journal has made durable all that was handed to it before.
+    /// Waits until all previously enqueued writes are durable.
     pub async fn writes(&self) -> Result<(), StoreError> {
         self.write(Work::Probe).await.map(drop)
     }
 
-    /// Begins to note which jobs grow, for [`Self::grown`], and notes those whose last frame was appended since this moment.
+    /// Starts tracking appends for [`Self::grown`]. Jobs whose last frame is from `since` or later are marked as
+    /// changed at once.
     pub async fn follow(&self, since: Timestamp) -> Result<(), StoreError> {
         let growth = &self.owner()?.inbox.growth;
-        // Before the look at those that are there: none may grow unseen in between.
+        // Start tracking before the query, so that no append is missed in between.
         growth.begin();
         growth.note(self.changed_since(since).await?, &[]);
         Ok(())
     }
 
-    /// Returns the jobs whose last frame is from this time or later.
+    /// Returns the jobs whose last frame is from `since` or later.
     pub async fn changed_since(&self, since: Timestamp) -> Result<Vec<JobId>, StoreError> {
         self.readers
             .run(move |reader| leases::grown_since(&reader.journal, since).map_err(read_failure))
             .await
     }
 
-    /// Returns the jobs that have grown since the last call; `None` at the first call, or if they were too many.
+    /// Returns the jobs appended to since the last call, or `None` on the first call or if there were too many.
     pub fn take_changed(&self) -> Option<BTreeSet<JobId>> {
         self.owner.as_ref()?.inbox.growth.take_ids()
     }
 
-    /// Waits until a job has grown since [`Self::grown`] was last asked.
+    /// Waits until a job has been appended to since the last call of [`Self::grown`].
     pub async fn grows(&self) {
         match &self.owner {
             Some(owner) => owner.inbox.growth.wait().await,
@@ -286,13 +289,13 @@ impl SqliteStore {
         }
     }
 
-    /// The jobs that have grown since this was last asked, with their new frames as far as these need not be read.
+    /// Returns the jobs appended to since the last call, with their new frames if these are still in memory.
     pub fn grown(&self) -> Grown {
         let owner = self.owner.as_ref();
         owner.map(|owner| owner.inbox.growth.take()).unwrap_or_default()
     }
 
-    /// Bytes that the journal's database uses, which [`StoreOptions::database_bytes_max`] bounds.
+    /// Returns the bytes that the journal database uses, which [`StoreOptions::database_bytes_max`] limits.
     pub async fn database_bytes(&self) -> Result<u64, StoreError> {
         let counting = self
             .readers
@@ -300,7 +303,7 @@ impl SqliteStore {
         counting.await
     }
 
-    /// The jobs that have a journal, apart from those with a damaged lease.
+    /// Returns the jobs that have a journal, except those with a corrupt lease.
     pub async fn job_ids(&self) -> Result<BTreeSet<JobId>, StoreError> {
         let leases = self.readers.run(Reader::with_frames).await?;
         Ok(leases.iter().map(|lease| lease.job_id).collect())
@@ -328,7 +331,7 @@ impl SqliteStore {
         })
     }
 
-    /// Encodes an append on the caller's side of the queue, so that the writer only writes.
+    /// Encodes an append before it is queued, so that the writer thread only has to write.
     async fn prepare(&self, append: Append) -> Result<PreparedAppend, StoreError> {
         let folder = Arc::clone(&self.folder);
         if is_prepared_inline(&append.blobs) {
@@ -341,25 +344,25 @@ impl SqliteStore {
         self.owner()?.writer.submit(work).await
     }
 
-    /// Records costs that belong to no job, beside those of removed jobs.
+    /// Records costs that belong to no job, in the table for the costs of removed jobs.
     pub(crate) async fn book(&self, costs: views::HourlyCosts) -> Result<(), StoreError> {
         self.write_removal(|| Work::Book(costs.clone())).await
     }
 
-    /// Clears the journals and their projections of what was removed.
+    /// Erases deleted data from the journal and projection files.
     pub(crate) async fn scrub(&self, depth: Scrub) -> Result<(), StoreError> {
         let journal = self.write(Work::Scrub(depth)).await;
         self.owner()?.inbox.scrub(depth).await.and(journal.map(drop))
     }
 
-    /// Opens the journals to look through them for what can be given back.
+    /// Opens a sweep, which scans the journals for space that can be freed.
     async fn open_sweep(&self) -> Result<Sweep, StoreError> {
         let readers = Arc::clone(&self.readers);
         let folder = Arc::clone(&self.folder);
         on_disk(move || Sweep::open(readers.dir(), folder)).await
     }
 
-    /// Has the writer remove something, and lets appends pass while its queue is full.
+    /// Submits a removal to the writer. While the queue is full, waits and retries so that appends take priority.
     async fn write_removal(&self, removal: impl Fn() -> Work + Send + Sync) -> Result<(), StoreError> {
         loop {
             match self.write(removal()).await {
@@ -369,7 +372,7 @@ impl SqliteStore {
         }
     }
 
-    /// Waits for the projector where there is one.
+    /// Waits for the projector, if there is one, and returns whether the projections are known to be current.
     async fn tables(&self, wanted: Wanted) -> Tables {
         let caught_up = match &self.owner {
             Some(owner) => owner.inbox.caught_up(wanted).await,
@@ -385,7 +388,7 @@ impl SqliteStore {
 
 impl Drop for SqliteStore {
     fn drop(&mut self) {
-        // A caller who wants to hear of a failure calls `close`; here it has been logged.
+        // The failure has been logged. A caller that needs to handle it calls `close` itself.
         let _ = self.close();
     }
 }
@@ -503,7 +506,8 @@ impl JournalStore for SqliteStore {
     fn verify(&self, job_id: Option<JobId>) -> BoxFuture<'_, Result<AuditReport, StoreError>> {
         Box::pin(async move {
             let _turn = self.auditing.lock().await;
-            // Dropped with this future, and then the walk stops: it may take minutes, for which a process would not end.
+            // Dropping this future drops the token, which stops the audit. It could otherwise delay process exit by
+            // minutes.
             let caller = Arc::new(());
             let waiting = Arc::downgrade(&caller);
             let walking = self
@@ -519,10 +523,10 @@ impl JournalStore for SqliteStore {
 
     fn remove(&self, job_id: JobId, last_seq: u64) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            // Budgets count what was spent since then.
+            // Budgets count spending from the start of the month.
             let since = self.owner()?.clock.now().start_of_month();
             let looking = self.readers.run(move |reader| {
-                // A damaged row is told here; the writer would stop over it.
+                // Report a corrupt row here, because it would stop the writer.
                 leases::load(&reader.journal, job_id)?;
                 reader.check_not_newer(job_id)?;
                 Ok(reader.costs(job_id, since))
@@ -552,7 +556,7 @@ impl BlobStore for SqliteStore {
     fn sweep(&self) -> BoxFuture<'_, Result<Freed, StoreError>> {
         Box::pin(async move {
             let owner = self.owner()?;
-            // Of two at once, each would take the bodies that the other one lists for named.
+            // Of two concurrent sweeps, each would treat the blobs that the other has listed as referenced.
             let _turn = owner.sweeping.lock().await;
             let mut sweep = self.open_sweep().await?;
             loop {
@@ -565,7 +569,7 @@ impl BlobStore for SqliteStore {
                 let Some(piece) = piece else { break };
                 self.write_removal(|| Work::Sweep(piece.clone())).await?;
             }
-            // What is gone must not live on in memory.
+            // Deleted blobs must not remain in the cache.
             owner.recent.clear();
             let freed = on_disk(move || sweep.finish()).await?;
             ::metrics::counter!(metrics::REMOVED_BYTES).increment(freed.bytes);
@@ -690,7 +694,7 @@ impl ReadModels for SqliteStore {
     }
 }
 
-/// Whether these bodies are so short that the caller's thread compresses them itself.
+/// Whether these blobs are small enough to compress on the caller's thread.
 fn is_prepared_inline(blobs: &[Blob]) -> bool {
     let bytes: usize = blobs.iter().map(|blob| blob.bytes().len()).sum();
     bytes <= PREPARE_INLINE_BYTES_MAX
@@ -699,7 +703,7 @@ fn is_prepared_inline(blobs: &[Blob]) -> bool {
 fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, StoreError> {
     let header = FrameHeader::of(append)?;
     let body = encode_events(&append.events)?;
-    // The first frame brings the bundle, which many jobs share.
+    // The first frame includes the bundle, which many jobs share.
     let is_shared = append.seq == 1 && !append.events.iter().any(JobEvent::brings_workspace);
     let blobs = append
         .blobs
@@ -721,7 +725,7 @@ fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, Store
     })
 }
 
-/// Carries out what waits for the disk, on the blocking pool.
+/// Runs disk I/O on the blocking pool.
 async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
@@ -729,7 +733,7 @@ async fn on_disk<T: Send + 'static>(
     worked.unwrap_or_else(|error| Err(stopped(error.to_string())))
 }
 
-/// A body that could not be made durable is a failed write like any other.
+/// Stops the store unless the input was merely invalid. Failing to persist a blob counts as a failed write.
 fn stop_on(health: &Health, error: &StoreError) {
     if !matches!(error, StoreError::Invalid { .. }) {
         health.stop(error.clone());

@@ -1,8 +1,8 @@
-//! The newest frames of jobs that somebody is following, in memory.
+//! An in-memory cache of the newest frames of jobs that a reader is tailing.
 //!
-//! A reader that has reached the end of a journal is likely to ask for the next frames. From then on the writer leaves that job's
-//! durable frames here, and the reader takes them without a thread, a query, a hash or a decoder. Each frame is handed out once.
-//! Every other read goes to the database, so everything here may be dropped at any time.
+//! A reader that has reached the end of a journal is likely to request the next frames. From then on the writer caches
+//! that job's durable frames, and the reader gets them without a thread switch, query, hash check or decoding. Each
+//! frame is returned only once. All other reads go to the database, so the cache may be dropped at any time.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,27 +13,24 @@ use anthill_contracts::job::event::{Frame, JobEvent};
 
 use crate::journal::FrameHeader;
 
-/// Maximum memory of all frames together.
+/// Maximum total memory of the cached frames, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Most jobs.
+/// Maximum number of followed jobs.
 const JOBS_MAX: usize = 4096;
 
 /// A frame that has just become durable.
 #[derive(Debug, Clone)]
 pub struct Appended {
-    /// Its header.
     pub header: FrameHeader,
-    /// Its chain hash.
     pub hash: Digest,
-    /// Its events.
     pub events: Arc<[JobEvent]>,
-    /// Its encoded length.
+    /// The length of the encoded events.
     pub bytes: usize,
 }
 
 impl Appended {
-    /// Estimates the memory that its events hold.
+    /// Estimates the memory used by the frame's events.
     pub fn weight(&self) -> usize {
         self.bytes + size_of_val(&*self.events)
     }
@@ -63,7 +60,7 @@ struct Kept {
 }
 
 impl Tails {
-    /// Keeps the frames of this job from now on.
+    /// Starts caching this job's frames.
     pub fn follow(&self, job_id: JobId) {
         let mut kept = self.lock();
         if kept.jobs.len() >= JOBS_MAX {
@@ -72,7 +69,7 @@ impl Tails {
         kept.jobs.entry(job_id).or_default();
     }
 
-    /// Keeps those of these durable frames whose jobs are followed.
+    /// Caches these durable frames if their jobs are followed. Clears the cache if it exceeds its size limit.
     pub fn keep(&self, frames: &[Appended]) {
         let kept = &mut *self.lock();
         for frame in frames {
@@ -86,7 +83,8 @@ impl Tails {
         }
     }
 
-    /// Takes frames from a number on, if that frame is here. Earlier ones are dropped.
+    /// Removes and returns up to `frames_max` frames starting at `from_seq`, if that frame is cached. Earlier frames
+    /// are dropped.
     pub fn take(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Option<Vec<Frame>> {
         let mut guard = self.lock();
         let kept = &mut *guard;
@@ -99,13 +97,12 @@ impl Tails {
         Some(taken[first..].iter().map(Appended::frame).collect())
     }
 
-    /// Drops all frames.
     pub fn clear(&self) {
         *self.lock() = Kept::default();
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
-        // Nothing panics while it is held.
+        // Nothing panics while the lock is held.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,11 +1,11 @@
-//! Documents that callers have sent: each upload a folder below the data directory, apart for each tenant.
+//! Storage for uploaded documents: one directory per upload, grouped by tenant within the data directory.
 //!
-//! Only regular files and directories are created from an [archive](crate::archive), with fixed modes. They stay in a draft
-//! directory until all of them are durable, so a rejected archive leaves nothing behind, and the next start removes the draft
-//! of a killed process.
+//! Only regular files and directories are created from an [archive](crate::archive), with fixed modes. They stay in a
+//! draft directory until all of them are durable, so a rejected archive leaves nothing behind, and the next start
+//! removes the draft of a killed process.
 //!
-//! An upload is called by the hash of its files, so that the same documents have the same name, however they were packed.
-//! Hidden files are left out: no job reads them, and they are where keys and repositories lie.
+//! An upload is named by the hash of its files, so the same documents get the same name however they were packed.
+//! Hidden files are omitted, because no job reads them and they often contain keys and repositories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -31,58 +31,58 @@ mod directory_files;
 
 pub use directory_files::DirectoryFiles;
 
-/// Most bytes of the files of an archive together.
+/// Maximum total size of an archive's files, in bytes.
 const ARCHIVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// Most bytes of one file; a job reads none that is longer unless it says so.
+/// Maximum size of one file, in bytes. By default, jobs do not read larger files.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Most archives that come in at once; each holds a file open, and in the end a thread.
+/// Maximum number of concurrent uploads. Each holds an open file, and finally a thread.
 const UPLOADS_MAX: usize = 16;
 
-/// Of these, most of one tenant: its slow callers leave room for those of others.
+/// Maximum number of concurrent uploads per tenant, so that one tenant's slow clients cannot block the others.
 const UPLOADS_OF_TENANT_MAX: usize = 4;
 
-/// Files that are synced at once. Eight take a twelfth of the time that one after the other does, and more gain nothing.
+/// Number of files that are synced concurrently. Eight take a twelfth of the sequential time, and more gain nothing.
 const SYNCS: usize = 8;
 
-/// The folder for what is not whole yet. No tenant can have this name.
+/// The directory for incomplete uploads. It is not a valid tenant name.
 const UNFINISHED: &str = ".unfinished";
 
-/// A file that is made in an upload and removed again, so that the time of the folder tells when it was last used.
+/// A file that is created in an upload and immediately removed, to set the directory's modification time to the time of
+/// last use.
 const MARK: &str = ".used";
 
 /// The uploads of a data directory.
 pub struct UploadFolder {
     root: PathBuf,
-    /// Bundles that tenants have pushed: they count against the same bound.
+    /// Pushed bundles, which count against the same tenant quota.
     bundles: BundleFolder,
     unfinished: AtomicU64,
     room: Arc<Semaphore>,
-    /// The share of each tenant that sends something now.
+    /// A concurrency limit for each tenant that has an upload in progress.
     shares: Mutex<BTreeMap<TenantId, Arc<Semaphore>>>,
-    /// What is known of the sizes of each tenant's uploads and bundles.
     sizes: Mutex<BTreeMap<TenantId, Arc<Mutex<Sizes>>>>,
 }
 
-/// Held while an upload is found or removed, so that none goes that was just given to a job. Jobs open what they read by its
-/// path, without the [`UploadFolder`] of the daemon; so it is one for the process.
+/// Held while an upload is marked as used or removed, so that one just given to a job is not removed. The lock is
+/// process-wide, because jobs open their inputs by path, without the daemon's [`UploadFolder`].
 static FINDING: Mutex<()> = Mutex::new(());
 
-/// Bytes of uploads and bundles, by their places.
+/// Sizes of uploads and bundles in bytes, by path.
 type Sizes = BTreeMap<PathBuf, u64>;
 
 impl UploadFolder {
-    /// How the path of every upload begins, as jobs name it.
+    /// The prefix of the paths by which jobs refer to uploads.
     pub const NAME: &'static str = "upload";
 
-    /// Where the uploads of a data directory lie.
+    /// Returns the uploads directory of the data directory `dir`.
     pub fn below(dir: &Path) -> PathBuf {
         dir.join("uploads")
     }
 
-    /// Opens the uploads of a data directory that this process holds, and removes what a killed one has left half
-    /// unpacked.
+    /// Opens the uploads of a data directory that this process has locked, and removes partial uploads left by a killed
+    /// process.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
         let root = Self::below(dir);
         directory::create(&root)?;
@@ -104,13 +104,13 @@ impl UploadFolder {
         })
     }
 
-    /// Whether a path, with its links resolved, lies where the uploads of all tenants do.
+    /// Whether a canonical path is inside the uploads directory, for any tenant.
     pub fn holds(&self, path: &Path) -> bool {
         self.root.canonicalize().is_ok_and(|root| path.starts_with(root))
     }
 
-    /// Returns the current location of a missing path in a tenant's upload, after the data was moved or restored to `dir`.
-    /// Blocks on the disk.
+    /// Returns the current location of a missing path in a tenant's upload, after the data was moved or restored to
+    /// `dir`. Blocks on disk I/O.
     pub fn relocated(dir: &Path, tenant: &TenantId, path: &Path) -> Option<PathBuf> {
         if path.exists() {
             return None;
@@ -124,10 +124,10 @@ impl UploadFolder {
             .last()
     }
 
-    /// Notes that a job is about to read these paths, of which some may lie in uploads of this data directory: they are used
-    /// from now on. Blocks on the disk.
+    /// Marks the uploads that contain these paths as used, before a job reads them. Other paths are ignored. Blocks on
+    /// disk I/O.
     pub fn mark<'a>(dir: &Path, paths: impl IntoIterator<Item = &'a Path>) {
-        // A command may work where no document was ever sent.
+        // A command may run in a data directory that has never had an upload.
         let Ok(root) = Self::below(dir).canonicalize() else {
             return;
         };
@@ -139,7 +139,7 @@ impl UploadFolder {
         }
     }
 
-    /// Room for an archive of a tenant that is about to come in, until it is dropped; nothing where there is none.
+    /// Acquires the tenant's and the global permit for one upload. Returns `None` if either limit is reached.
     pub fn room(&self, tenant: &TenantId) -> Option<[OwnedSemaphorePermit; 2]> {
         let own = self.share_of(tenant).try_acquire_owned().ok()?;
         let common = Arc::clone(&self.room).try_acquire_owned().ok()?;
@@ -148,13 +148,13 @@ impl UploadFolder {
 
     fn share_of(&self, tenant: &TenantId) -> Arc<Semaphore> {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
-        // A permit holds the share that it is of.
+        // Drop unused semaphores. Each permit holds a reference to its semaphore.
         shares.retain(|_, share| Arc::strong_count(share) > 1);
         let share = shares.entry(tenant.clone());
         Arc::clone(share.or_insert_with(|| Arc::new(Semaphore::new(UPLOADS_OF_TENANT_MAX))))
     }
 
-    /// A file for an archive on its way in. It has no name, so nothing is left of it wherever its sender stops.
+    /// Creates an unlinked temporary file for an incoming archive, so that nothing is left behind if the sender stops.
     pub fn draft(&self) -> Result<File, StoreError> {
         let path = self.next_unfinished()?;
         let made = directory::private().create_new(true).open(&path);
@@ -163,9 +163,9 @@ impl UploadFolder {
         Ok(file)
     }
 
-    /// Stores the files of an archive, and returns when all of them are durable. An archive that cannot be taken
-    /// is [`StoreError::Invalid`], and one with which the tenant would keep more than `bytes_max` [`StoreError::TenantFull`].
-    /// Blocks on the disk and on the archive.
+    /// Stores the files of an archive, and returns once all of them are durable. Fails with [`StoreError::Invalid`] for
+    /// an unacceptable archive, and with [`StoreError::TenantFull`] if the tenant's total would exceed `bytes_max`.
+    /// Blocks on disk I/O and on reading the archive.
     pub fn take(
         &self,
         tenant: &TenantId,
@@ -175,7 +175,8 @@ impl UploadFolder {
         self.install(tenant, &self.unpack(archive)?, bytes_max)
     }
 
-    /// Unpacks the visible files of an archive, and the ignore rules that a workspace needs, into a draft. Blocks on the disk.
+    /// Unpacks the visible files of an archive, and the ignore rules that a workspace needs, into a draft. Blocks on
+    /// disk I/O.
     pub fn unpack(&self, archive: &mut (impl Read + Seek)) -> Result<UploadDraft, StoreError> {
         let draft = Draft(self.next_unfinished()?);
         let unpacked = Unpacked::of(archive, &draft.0)?;
@@ -185,7 +186,7 @@ impl UploadFolder {
         Ok(UploadDraft { draft, unpacked })
     }
 
-    /// Returns the content of a file, or a tar archive of the files below a directory. Blocks on the disk.
+    /// Returns the content of a file, or a tar archive of the files in a directory. Blocks on disk I/O.
     pub fn pack(&self, root: &Path) -> Result<File, StoreError> {
         let failed = |error: io::Error| io_failure(root, &error);
         if root.is_file() {
@@ -206,7 +207,7 @@ impl UploadFolder {
             .map_err(failed)
     }
 
-    /// Makes a draft durable and moves it to its place, as [`Self::take`] does.
+    /// Makes a draft durable and moves it to its final path, with the same quota check as [`Self::take`].
     pub fn install(
         &self,
         tenant: &TenantId,
@@ -221,7 +222,7 @@ impl UploadFolder {
             sync(&unpacked.paths(&draft.0))?;
             self.keep(tenant, &place, unpacked.bytes, bytes_max, || {
                 match fs::rename(&draft.0, &place) {
-                    // Another caller has sent the same documents in the meantime.
+                    // Another caller has uploaded the same documents in the meantime.
                     Err(_) if place.is_dir() => Ok(()),
                     moved => moved.map_err(|error| io_failure(&place, &error)),
                 }
@@ -236,8 +237,8 @@ impl UploadFolder {
         })
     }
 
-    /// Has something with this many bytes put in its place for a tenant. That is refused as [`StoreError::TenantFull`] where it is
-    /// new, and the uploads and bundles of the tenant would have more than `bytes_max` with it. Blocks on the disk.
+    /// Calls `put` to store `bytes` bytes at `place`. Fails with [`StoreError::TenantFull`] if the item is new and
+    /// would take the tenant's uploads and bundles above `bytes_max`. Blocks on disk I/O.
     fn keep(
         &self,
         tenant: &TenantId,
@@ -247,7 +248,7 @@ impl UploadFolder {
         put: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let sizes = self.sizes_of(tenant);
-        // Held until it is in its place: of two that come at once, the second sees the first.
+        // Hold the lock until the item is stored, so that a concurrent upload counts it.
         let mut sizes = sizes.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(bytes_max) = bytes_max
             && !place.exists()
@@ -272,7 +273,7 @@ impl UploadFolder {
         self.root.join(tenant.as_str()).join(name.as_str())
     }
 
-    /// A path that is free.
+    /// Returns an unused path for an incomplete upload.
     fn next_unfinished(&self) -> Result<PathBuf, StoreError> {
         let folder = self.root.join(UNFINISHED);
         directory::create(&folder)?;
@@ -281,20 +282,20 @@ impl UploadFolder {
     }
 }
 
-/// Lets the time without use of an upload begin anew, and answers whether it is there.
+/// Updates an upload's time of last use, and returns whether the upload exists.
 fn touch(place: &Path) -> bool {
     let _finding = FINDING.lock().unwrap_or_else(PoisonError::into_inner);
     let is_there = place.is_dir();
     if is_there {
         let mark = place.join(MARK);
-        // Where it cannot be made, the upload counts as used when it was before.
+        // If the file cannot be created, the previous time of use remains.
         let _ = File::create(&mark).and_then(|_| fs::remove_file(&mark));
     }
     is_there
 }
 
-/// Brings the sizes of what a tenant keeps up to what lies in its folders, of which some may be missing. Nothing is measured
-/// twice: neither an upload nor a bundle ever changes.
+/// Updates `sizes` to match the contents of the tenant's directories, which may be missing. Each item is measured only
+/// once, because uploads and bundles are immutable.
 fn update(sizes: &mut Sizes, homes: &[PathBuf]) -> Result<(), StoreError> {
     let mut found = Sizes::new();
     for home in homes {
@@ -308,7 +309,7 @@ fn update(sizes: &mut Sizes, homes: &[PathBuf]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Bytes of a file, or of all files below a folder. What is removed meanwhile has none.
+/// Returns the size of a file, or of all files in a directory tree. Files that are removed concurrently count as empty.
 fn bytes_of(place: &Path) -> u64 {
     let mut places = vec![place.to_owned()];
     let mut bytes = 0_u64;
@@ -325,12 +326,12 @@ fn bytes_of(place: &Path) -> u64 {
     bytes
 }
 
-/// A folder that is removed again unless it was moved to its place.
+/// A directory that is removed on drop, unless it was moved to its final path.
 struct Draft(PathBuf);
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        // What stays is removed at the next start.
+        // Any leftovers are removed at the next start.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
@@ -342,28 +343,25 @@ pub struct UploadDraft {
 }
 
 impl UploadDraft {
-    /// Returns the hash of its files with their names.
+    /// Returns the hash of the files and their names.
     pub fn digest(&self) -> Digest {
         self.unpacked.digest()
     }
 
-    /// Returns the total size of its files.
     pub const fn bytes(&self) -> u64 {
         self.unpacked.bytes
     }
 
-    /// Returns its directory.
     pub fn path(&self) -> &Path {
         &self.draft.0
     }
 }
 
-/// What was made of an archive.
+/// The files and directories unpacked from an archive.
 #[derive(Default)]
 struct Unpacked {
     files: BTreeMap<PathBuf, Digest>,
     folders: BTreeSet<PathBuf>,
-    /// Bytes of the files that were made.
     bytes: u64,
 }
 
@@ -419,7 +417,7 @@ impl Unpacked {
         Ok(())
     }
 
-    /// The hash of the files with their names.
+    /// Returns the hash of the files and their names.
     fn digest(&self) -> Digest {
         let parts = self
             .files
@@ -428,19 +426,19 @@ impl Unpacked {
         Digest::of_parts(parts)
     }
 
-    /// Where everything lies that was made.
+    /// Returns the paths of all unpacked files and directories under `root`.
     fn paths(&self, root: &Path) -> Vec<PathBuf> {
         let names = self.files.keys().chain(&self.folders);
         names.map(|name| root.join(name)).collect()
     }
 }
 
-/// Whether a folder is called as uploads are.
+/// Whether a directory is named like an upload, by a digest.
 fn is_upload(folder: &Path) -> bool {
     folder.file_name().and_then(UploadFolder::digest_of).is_some()
 }
 
-/// Makes files and folders durable, several at once.
+/// Syncs files and directories, several in parallel.
 fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
     let share = paths.len().div_ceil(SYNCS).max(1);
     let no_thread = |error: io::Error| stopped(error.to_string());
@@ -458,8 +456,8 @@ fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
     })
 }
 
-/// What the disk says of a name in an archive. All that lies in the folder comes from the same archive, so names that
-/// exclude each other are its own mistake.
+/// Converts an I/O error for an archive entry. The whole directory comes from one archive, so a name conflict means
+/// that the archive is invalid.
 fn failure(name: &Path, error: &io::Error) -> StoreError {
     match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory | io::ErrorKind::IsADirectory => {

@@ -1,8 +1,8 @@
-//! Bytes as text and text as bytes, in every encoding that documents are read in, with the way back from a place in
-//! the text to a place in the bytes.
+//! Decoding and encoding of documents, with a mapping from offsets in the decoded text back to offsets in the source
+//! bytes.
 //!
-//! UTF-8 needs no table for the way back. Of the others, stretches of characters of the same width are kept: one entry
-//! for a page of plain letters, however long it is.
+//! UTF-8 needs no mapping table. For other encodings the table stores runs of characters of equal width, so a page of
+//! plain letters takes one entry however long it is.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use anthill_contracts::job::document::Encoding;
 
 use encoding_rs as whatwg;
 
-/// The library's encoding of this name. UTF-8 and Latin-1 are done without it.
+/// Returns the corresponding `encoding_rs` encoding. UTF-8 and Latin-1 are handled without it.
 fn library(encoding: Encoding) -> &'static whatwg::Encoding {
     match encoding {
         Encoding::Utf8 => whatwg::UTF_8,
@@ -46,13 +46,13 @@ fn library(encoding: Encoding) -> &'static whatwg::Encoding {
     }
 }
 
-/// The encoding that the web knows by this label, if documents are read in it.
+/// Returns the supported encoding that has this WHATWG label, if any.
 pub fn by_label(label: &str) -> Option<Encoding> {
     let found = whatwg::Encoding::for_label_no_replacement(label.trim().as_bytes())?;
     by_library(found)
 }
 
-/// The name for an encoding of the library, if documents are read in it.
+/// Returns the supported encoding that corresponds to an `encoding_rs` encoding, if any.
 pub fn by_library(found: &'static whatwg::Encoding) -> Option<Encoding> {
     if found == whatwg::GBK {
         return Some(Encoding::Gb18030);
@@ -66,7 +66,8 @@ pub fn by_library(found: &'static whatwg::Encoding) -> Option<Encoding> {
         .find(|encoding| *encoding != Encoding::Latin1 && library(*encoding) == found)
 }
 
-/// The text of these bytes; nothing where they are not text in this encoding. A byte order mark is a character here.
+/// Decodes `bytes`, or returns `None` if they are invalid in this encoding. A byte order mark is preserved as a
+/// character.
 pub fn decode(bytes: &[u8], encoding: Encoding) -> Option<String> {
     match encoding {
         Encoding::Utf8 => std::str::from_utf8(bytes).ok().map(str::to_owned),
@@ -77,7 +78,7 @@ pub fn decode(bytes: &[u8], encoding: Encoding) -> Option<String> {
     }
 }
 
-/// The bytes that this text has in this encoding, if it can stand there at all.
+/// Encodes `text`, or returns `None` if this encoding cannot represent it.
 pub fn encode(text: &str, encoding: Encoding) -> Option<Vec<u8>> {
     match encoding {
         Encoding::Utf8 => Some(text.as_bytes().to_vec()),
@@ -93,7 +94,7 @@ pub fn encode(text: &str, encoding: Encoding) -> Option<Vec<u8>> {
     }
 }
 
-/// Whether equal bytes at any offset are equal characters: no character is a part of another one.
+/// Whether equal bytes at any offset mean equal characters, because no character's bytes occur inside another's.
 pub const fn is_self_synchronous(encoding: Encoding) -> bool {
     !matches!(
         encoding,
@@ -107,36 +108,34 @@ pub const fn is_self_synchronous(encoding: Encoding) -> bool {
     )
 }
 
-/// Whether these bytes say this text in one of these encodings; what a checker asks who reads the file again.
+/// Whether `bytes` decode to `text` in any of these encodings. A check uses this when it rereads a file.
 pub fn says(bytes: &[u8], text: &str, encodings: &[Encoding]) -> bool {
     encodings
         .iter()
         .any(|encoding| decode(bytes, *encoding).as_deref() == Some(text))
 }
 
-/// Characters in a row that are alike wide.
+/// A run of characters that have the same widths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stretch {
-    /// Where it begins in the text.
     text: usize,
-    /// Where it begins in the bytes.
     bytes: usize,
-    /// The width of one unit in the text.
+    /// Bytes per character in the decoded text.
     text_width: usize,
-    /// The width of one unit in the bytes.
+    /// Bytes per character in the source.
     bytes_width: usize,
 }
 
-/// Text with the way back to its bytes.
+/// Decoded text that can map its offsets back to the source bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decoded {
     text: String,
-    /// Nothing for UTF-8, where both are the same.
+    /// Empty for UTF-8, whose offsets need no mapping.
     stretches: Vec<Stretch>,
 }
 
 impl Decoded {
-    /// Decodes; nothing where the bytes are not text in this encoding.
+    /// Decodes `bytes`, or returns `None` if they are invalid in this encoding.
     pub fn new(bytes: Vec<u8>, encoding: Encoding) -> Option<Self> {
         if encoding == Encoding::Utf8 {
             return Some(Self {
@@ -162,19 +161,18 @@ impl Decoded {
         })
     }
 
-    /// The text.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Where the character that begins at this place of the text begins in the bytes.
+    /// Returns the source offset of the character that starts at text offset `at`.
     pub fn start(&self, at: usize) -> usize {
         self.stretch(at).map_or(at, |stretch| {
             stretch.bytes + (at - stretch.text) / stretch.text_width * stretch.bytes_width
         })
     }
 
-    /// Where the character that ends at this place of the text ends in the bytes.
+    /// Returns the source end offset of the character that ends at text offset `at`.
     pub fn end(&self, at: usize) -> usize {
         let before = at.saturating_sub(1);
         self.stretch(before).map_or(at, |stretch| {
@@ -214,7 +212,7 @@ impl Table {
         self.bytes += bytes_width;
     }
 
-    /// The widths of characters of several bytes are what the decoder takes before it gives one.
+    /// Finds the widths of multi-byte characters by feeding the decoder one byte at a time until it produces output.
     fn add_by_byte(&mut self, bytes: &[u8], encoding: Encoding) {
         let mut decoder = library(encoding).new_decoder_without_bom_handling();
         let mut given = [0; 16];

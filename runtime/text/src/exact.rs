@@ -1,4 +1,4 @@
-//! Text that an agent wrote, shown so that a person sees every character and none can control the terminal.
+//! Escaping of agent output for display, so that a person sees every character and none can control the terminal.
 //!
 //! Characters are escaped as in JSON instead of replaced, so two different arguments never print the same.
 
@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-/// Returns a text on one line, with control characters and invisible characters escaped.
+/// Returns `text` on one line, with control characters and invisible characters escaped.
 pub fn line(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
@@ -24,7 +24,7 @@ pub fn line(text: &str) -> String {
     shown
 }
 
-/// Returns a text as a JSON string on one line.
+/// Returns `text` as a JSON string on one line.
 pub fn quoted(text: &str) -> String {
     compact(&Value::from(text))
 }
@@ -34,12 +34,12 @@ pub fn compact(value: &Value) -> String {
     line(&value.to_string())
 }
 
-/// Returns a whole value as indented JSON.
+/// Returns the lines of a whole value as indented JSON.
 pub fn indented(value: &Value) -> Vec<String> {
     format!("{value:#}").lines().map(line).collect()
 }
 
-/// Returns the start of a value as JSON on one line, and states how much is left out.
+/// Returns the start of a value as JSON on one line, followed by the number of omitted characters.
 pub fn preview(value: &Value, chars_max: usize) -> String {
     let whole = compact(value);
     match whole.char_indices().nth(chars_max) {
@@ -55,7 +55,7 @@ pub fn preview(value: &Value, chars_max: usize) -> String {
 fn is_hidden(character: char) -> bool {
     match character {
         ' '..='~' => false,
-        // Fillers, variation selectors and the empty Braille cell count as printable, but show nothing.
+        // Fillers, variation selectors and the empty Braille cell count as printable, but are invisible.
         '\u{34f}'
         | '\u{115f}'..='\u{1160}'
         | '\u{17b4}'..='\u{17b5}'
@@ -65,7 +65,7 @@ fn is_hidden(character: char) -> bool {
         | '\u{fe00}'..='\u{fe0f}'
         | '\u{ffa0}'
         | '\u{e0100}'..='\u{e01ef}' => true,
-        // After a letter, the standard library escapes what is not printable and keeps combining marks.
+        // After a letter, `escape_debug` escapes unprintable characters but not combining marks.
         _ => format!("a{character}").escape_debug().count() > 2,
     }
 }

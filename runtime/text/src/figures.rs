@@ -1,6 +1,6 @@
-//! Counts and lengths of time, written for people.
+//! Human-readable formatting of counts and durations.
 
-/// A count with thin groups: `1 234 567`.
+/// Formats a number with thousands separators: `1,234,567`.
 pub fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
@@ -13,13 +13,13 @@ pub fn count(number: u64) -> String {
     out
 }
 
-/// A count with its noun, in the plural where it must be.
+/// Formats a count with its noun, adding a plural `s` unless the count is 1.
 pub fn counted(number: u64, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", count(number))
 }
 
-/// A length of time to three digits or so: `850 ms`, `4.2 s`, `3 min 05 s`.
+/// Formats a duration with about three significant digits: `850 ms`, `4.2 s`, `3 min 05 s`.
 pub fn time(milliseconds: u64) -> String {
     match milliseconds {
         0..1000 => format!("{milliseconds} ms"),

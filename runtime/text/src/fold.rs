@@ -1,51 +1,52 @@
-//! Text as people compare it: forms that show the same words are one form.
+//! Text folding: a normalization under which texts that read the same compare equal.
 //!
-//! Composed and decomposed letters, ligatures and full width forms, typographic quotation marks and dashes, marks that
-//! do not show and any white space fold together; letters, accents, digits and case stay what they are. Powers,
-//! indices, fractions and numbers in circles keep their form, because `10\u{2075}` is not `105`.
+//! It unifies composed and decomposed letters, ligatures, full-width forms, typographic quotation marks and dashes, and
+//! all white space, and drops invisible characters. Letters, accents, digits and case are preserved. So are
+//! superscripts, subscripts, fractions and circled numbers, because `10\u{2075}` is not `105`.
 //!
-//! Each sign remembers the characters that it came from, so that a match leads back to its place. Letters are taken
-//! apart, never together: taking apart looks at one character alone, so the way back needs no search.
+//! Each folded character records the source characters that it came from, so that a match can be mapped back. Letters
+//! are decomposed, never composed, because decomposition works on one character at a time and the mapping then needs no
+//! search.
 
 use icu_normalizer::DecomposingNormalizerBorrowed;
 use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed;
 
 use crate::script;
 
-/// A hyphen at the end of a line, with the line end behind it: it may part a word or stand in one.
+/// A placeholder for a hyphen followed by a line break. The hyphen may either split a word or be part of it.
 pub(crate) const BROKEN: char = '\u{1}';
 
-/// Most accents on one letter that are put into their order; more of them are no writing.
+/// Maximum number of accents on one letter that are sorted into canonical order. No real text has more.
 const ACCENTS_MAX: usize = 32;
 
-/// One sign, and which characters of the source it stands for.
+/// A folded character, with the offsets of the first and last source characters that it came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sign {
     pub(crate) letter: char,
     pub(crate) first: u32,
     pub(crate) last: u32,
-    /// A long dash, which stands between parts of a sentence and never in a word or a number.
+    /// Whether this is a long dash, which separates parts of a sentence and never occurs within a word or number.
     pub(crate) is_dash: bool,
 }
 
-/// White space that has been seen and not yet written.
+/// White space that has been read but not yet emitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Gap {
     Space,
     LineEnd,
 }
 
-/// Folded text.
+/// Text in folded form, with its source offsets.
 #[derive(Debug, Default)]
 pub struct Folded {
     signs: Vec<Sign>,
     gap: Option<(Gap, u32)>,
-    /// A soft hyphen right before here.
+    /// The offset of a soft hyphen that directly follows the last character.
     soft: Option<u32>,
 }
 
 impl Folded {
-    /// Folds a text; the places are those of its bytes.
+    /// Folds `text`, using its byte offsets as source offsets.
     pub fn of(text: &str) -> Self {
         let mut folded = Self::default();
         for (at, letter) in text.char_indices() {
@@ -54,7 +55,7 @@ impl Folded {
         folded
     }
 
-    /// Adds a character that stands at this place; places grow.
+    /// Appends a character whose source offset is `place`. Offsets must increase.
     pub fn push(&mut self, letter: char, place: usize) {
         let place = u32::try_from(place).unwrap_or(u32::MAX);
         if letter.is_ascii_alphanumeric() {
@@ -65,7 +66,7 @@ impl Folded {
         } else if letter.is_whitespace() {
             self.widen(Gap::Space, place);
         } else if letter == '\u{ad}' {
-            // Behind a line end it parts nothing.
+            // After white space, a soft hyphen splits no word.
             self.soft = self.gap.is_none().then_some(place);
         } else if !is_unseen(letter) {
             self.begin(place, letter);
@@ -73,17 +74,15 @@ impl Folded {
         }
     }
 
-    /// Adds white space with a line end in it.
+    /// Appends white space that contains a line break.
     pub fn push_line_end(&mut self, place: usize) {
         self.line_end(u32::try_from(place).unwrap_or(u32::MAX));
     }
 
-    /// How many signs there are.
     pub const fn len(&self) -> usize {
         self.signs.len()
     }
 
-    /// Whether there is none.
     pub const fn is_empty(&self) -> bool {
         self.signs.is_empty()
     }
@@ -92,7 +91,7 @@ impl Folded {
         &self.signs
     }
 
-    /// The text in folded form, for those who compare whole texts.
+    /// Returns the folded text as a string, for comparing whole texts.
     pub fn text(&self) -> String {
         let plain = |sign: &Sign| match sign.letter {
             '\n' => ' ',
@@ -110,7 +109,7 @@ impl Folded {
         self.gap = Some(self.gap.map_or((gap, place), |(known, at)| (known.max(gap), at)));
     }
 
-    /// Writes what lies between the last sign and a letter that follows.
+    /// Emits the pending white space or line-end hyphen before the character `next`.
     fn begin(&mut self, place: u32, next: char) {
         let soft = self.soft.take();
         let Some((gap, at)) = self.gap.take() else {
@@ -157,11 +156,11 @@ impl Folded {
         }
     }
 
-    /// Writes a character taken apart, unless that would change what it says.
+    /// Emits a character's compatibility decomposition, unless that would change its meaning.
     fn write_apart(&mut self, letter: char, place: u32) {
         let apart = || DecomposingNormalizerBorrowed::new_nfkd().normalize_iter(std::iter::once(letter));
         let is_number_of_its_own = !is_wide_digit(letter) && apart().any(|part| part.is_ascii_digit());
-        // Accents that stand alone are a space and an accent, and no white space.
+        // A standalone accent decomposes into a space and a combining mark, but is not white space.
         let is_lone_accent = apart().next() == Some(' ');
         if is_number_of_its_own || is_lone_accent {
             return self.write(letter, place);
@@ -180,7 +179,7 @@ impl Folded {
             && last.letter == letter
             && last.last != place
         {
-            // Two hyphens are a dash, two single quotation marks a double one.
+            // Two hyphens become a dash, and two single quotation marks a double one.
             last.last = place;
             last.is_dash = letter == '-';
             last.letter = if letter == '\'' { '"' } else { letter };
@@ -192,7 +191,7 @@ impl Folded {
         }
     }
 
-    /// Moves the accent that was written last before those that belong behind it.
+    /// Moves the last emitted accent into canonical order.
     fn order_accents(&mut self) {
         let classes = CanonicalCombiningClassMapBorrowed::new();
         let class = |sign: &Sign| classes.get_u8(sign.letter);
@@ -214,14 +213,14 @@ impl Folded {
     }
 }
 
-/// Whether a sign is an accent or another part of the letter before it.
+/// Whether a character is a combining mark, or otherwise part of the preceding letter.
 pub fn is_part_of_letter(letter: char) -> bool {
     let is_medial_or_final_jamo = matches!(letter, '\u{1160}'..='\u{11ff}' | '\u{d7b0}'..='\u{d7ff}');
     is_medial_or_final_jamo
         || (!letter.is_ascii() && CanonicalCombiningClassMapBorrowed::new().get_u8(letter) != 0)
 }
 
-/// Whether a sign can stand before the hyphen of a word.
+/// Whether a character can be part of a word: a letter, a digit or a combining mark.
 pub(crate) fn is_part_of_word(letter: char) -> bool {
     letter.is_alphanumeric() || is_part_of_letter(letter)
 }
@@ -230,12 +229,13 @@ const fn is_plain_ideograph(letter: char) -> bool {
     matches!(letter, '\u{4e00}'..='\u{9fff}' | '\u{3400}'..='\u{4dbf}')
 }
 
-/// Digits in full width and of mathematical fonts are digits; powers, fractions and numbers in circles are not.
+/// Whether this is a full-width or mathematical digit. These fold to plain digits, unlike superscripts, fractions and
+/// circled numbers.
 const fn is_wide_digit(letter: char) -> bool {
     matches!(letter, '\u{ff10}'..='\u{ff19}' | '\u{1d7ce}'..='\u{1d7ff}')
 }
 
-/// Marks of direction, joiners, selectors and the like, which are there and are not seen.
+/// Whether this is an invisible character, such as a direction mark, joiner or variation selector.
 const fn is_unseen(letter: char) -> bool {
     matches!(letter,
         '\0'..='\u{8}' | '\u{e}'..='\u{1f}' | '\u{7f}' | '\u{80}'..='\u{84}' | '\u{86}'..='\u{9f}'
@@ -250,7 +250,7 @@ const fn is_long_dash(letter: char) -> bool {
     matches!(letter, '\u{2014}' | '\u{2015}' | '\u{2e3a}' | '\u{2e3b}')
 }
 
-/// The plain sign for a typographic one.
+/// Returns the ASCII equivalent of a typographic character.
 const fn typographic(letter: char) -> Option<&'static str> {
     let plain = match letter {
         '\u{201c}'..='\u{201f}'

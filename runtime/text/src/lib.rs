@@ -1,9 +1,9 @@
 //! Pure functions on text: encodings, normalization, words, sentences, quotation matching and redaction.
 //!
-//! All comparisons of text use this crate, so the critic accepts a quotation that the search has found. Tests check that its work grows
-//! linearly with a document.
+//! All text comparisons use this crate, so the critic accepts any quotation that the search has found. Tests check that
+//! its cost grows linearly with document size.
 //!
-//! It may depend on `contracts`.
+//! This crate may depend on `contracts`.
 
 pub mod encoding;
 pub mod exact;

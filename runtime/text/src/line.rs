@@ -1,9 +1,9 @@
-//! Texts as people are shown them: on one line, and cut at a bound.
+//! Truncation of text to a single line for display.
 //!
-//! The bound holds with the sign that something is missing, so that a column of a table, a field of an answer and a line of a
-//! log keep their width. The way rejected was to cut bytes: half a character is none.
+//! The limit includes the ellipsis, so that table columns, response fields and log lines keep their width. It counts
+//! characters, not bytes, so that no character is split.
 
-/// A text on one line with at most this many characters; `…` is the last one where more was there.
+/// Returns `text` on one line with at most `chars_max` characters, ending in `…` if it was truncated.
 pub fn shortened(text: &str, chars_max: usize) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if line.chars().count() <= chars_max {

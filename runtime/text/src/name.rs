@@ -1,8 +1,8 @@
-//! Which file is meant by a name that is written in another form.
+//! Lenient matching of file names.
 //!
-//! Models name files as they read them: composed where the disk holds them decomposed, with `./` before, in quotation
-//! marks, with the other slash, in other letters. A name is led back to a listed one where exactly one fits; of
-//! several the nearest form decides, and a name that could be two files is none.
+//! Models often alter a file name: they compose characters that are decomposed on disk, add `./` or quotation marks,
+//! use the other slash, or change the case. A name resolves to a listed one if exactly one matches. The strictest
+//! comparison with a match decides, and an ambiguous name resolves to nothing.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -11,10 +11,10 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 
 use crate::fold::Folded;
 
-/// Longest name that is looked for in other forms, in bytes.
+/// Maximum length of a name that is matched leniently, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// The known name that is meant, if exactly one is.
+/// Returns the name in `known` that `given` refers to, if it is unambiguous.
 pub fn resolve<'a>(known: &[&'a str], given: &str) -> Option<&'a str> {
     if let Some(exact) = known.iter().find(|name| **name == given) {
         return Some(exact);
@@ -42,12 +42,12 @@ fn composed(name: &str) -> String {
         .into_owned()
 }
 
-/// A name without case, compatibility forms, unseen marks and doubled white space.
+/// Normalizes case, compatibility forms, invisible characters and repeated white space.
 fn loose(name: &str) -> String {
     composed(&Folded::of(name).text()).to_lowercase()
 }
 
-/// What a name may stand for once what people and models put around it is taken away.
+/// Returns the possible names that remain after removing quotation marks, escapes, padding and path prefixes.
 fn readings(given: &str) -> Vec<String> {
     let mut readings = vec![given.to_owned()];
     let mut add = |reading: String| {
@@ -101,8 +101,8 @@ fn unescaped(name: &str) -> String {
     plain
 }
 
-/// A name as it is shown on a line of its own: as it is, or in quotation marks where it has line ends or begins or
-/// ends with a space, which would not show.
+/// Formats a name for display on its own line. It is quoted if it contains control characters or starts or ends with
+/// white space, which would be invisible.
 pub fn shown(name: &str) -> Cow<'_, str> {
     let is_plain = !name.contains(|letter: char| letter.is_control()) && name.trim() == name;
     if is_plain {

@@ -1,4 +1,5 @@
-//! The operator's exceptions to the rule that a host name must lead to a public address, and the proxy.
+//! Outbound network rules: the proxy, and the operator's exceptions to the rule that a host name must resolve to a
+//! public address.
 
 use std::net::IpAddr;
 
@@ -7,7 +8,7 @@ use url::{Host, Url};
 
 use crate::page_url;
 
-/// Clouds' metadata services. No name may lead to them, even in an allowed range.
+/// Cloud metadata services. No name may resolve to them, even within an allowed range.
 const METADATA: [&str; 7] = [
     "169.254.0.0/16",
     "fe80::/10",
@@ -21,7 +22,7 @@ const METADATA: [&str; 7] = [
 /// The rules for HTTP tools, MCP servers and webhooks. The default allows nothing private.
 #[derive(Clone, Default)]
 pub struct NetworkRules {
-    /// Names in lower case. One that starts with a dot stands for all below it.
+    /// Allowed names, in lower case. One that starts with a dot matches all of its subdomains.
     names: Vec<String>,
     ranges: Vec<IpNet>,
     /// The proxy, or why it cannot be used.
@@ -29,7 +30,7 @@ pub struct NetworkRules {
 }
 
 impl NetworkRules {
-    /// Allows a name, the names below one as in `*.corp.example`, an address or a range.
+    /// Allows a host name, its subdomains as in `*.corp.example`, an address or an address range.
     pub fn allow(&mut self, entry: &str) -> Result<(), String> {
         if let Some(range) = entry
             .parse()
@@ -61,7 +62,7 @@ impl NetworkRules {
             .any(|listed| name == listed || listed.starts_with('.') && name.ends_with(listed))
     }
 
-    /// Whether a name may lead to an address.
+    /// Whether `name` is allowed to resolve to `address`.
     pub fn admits(&self, name: &str, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_listed = self.lists(name) || self.ranges.iter().any(|range| range.contains(&address));
@@ -82,7 +83,7 @@ impl NetworkRules {
         }
     }
 
-    /// Like [`page_url::refusal`], but a listed name needs no encryption.
+    /// Like [`page_url::refusal`], but allows plain `http` for a listed name.
     pub fn refusal(&self, url: &Url, hosts: &[String]) -> Option<String> {
         let Some(name) = url.domain().filter(|_| url.scheme() == "http") else {
             return page_url::refusal(url, hosts);
@@ -100,7 +101,7 @@ impl NetworkRules {
         page_url::refusal(&encrypted, hosts)
     }
 
-    /// The same for a URL that is its own list of hosts.
+    /// Like [`Self::refusal`], with the URL's own host and port as the only allowed host.
     pub fn refusal_of_endpoint(&self, url: &Url) -> Option<String> {
         self.refusal(
             url,

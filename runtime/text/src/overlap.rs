@@ -1,14 +1,14 @@
-//! Words in common: a cheap measure of how much a text has to do with a question.
+//! Word overlap: a cheap measure of a text's relevance to a question.
 
 use std::collections::BTreeSet;
 
 use crate::script;
 use crate::word::{self, Language};
 
-/// Words shorter than this carry no meaning worth counting.
+/// Shorter words carry too little meaning to count.
 const WORD_CHARS_MIN: usize = 3;
 
-/// The distinct words of a text: lower case, letters and digits, three characters or more.
+/// Returns the distinct lowercase alphanumeric words of at least three characters.
 pub fn words(text: &str) -> BTreeSet<String> {
     let plain = word::normal(text);
     let is_joint = |letter: char| !letter.is_alphanumeric();
@@ -17,7 +17,7 @@ pub fn words(text: &str) -> BTreeSet<String> {
         .filter(|word| !word.contains(script::is_unspaced) && word.chars().count() >= WORD_CHARS_MIN)
         .map(str::to_lowercase)
         .collect();
-    // Scripts without spaces have no words to part; pairs of their characters stand for them.
+    // Scripts without spaces cannot be split into words, so use character pairs instead.
     if plain.contains(script::is_unspaced) {
         let terms = Language::english().terms(&plain);
         words.extend(
@@ -29,12 +29,12 @@ pub fn words(text: &str) -> BTreeSet<String> {
     words
 }
 
-/// How many distinct words of the question occur in the text.
+/// Counts the distinct words of `question` that occur in `text`.
 pub fn overlap(question: &str, text: &str) -> usize {
     overlap_with(&words(question), text)
 }
 
-/// The same for words that are already known.
+/// Like [`overlap`], but takes the question's precomputed words.
 pub fn overlap_with(question: &BTreeSet<String>, text: &str) -> usize {
     words(text).intersection(question).count()
 }

@@ -1,7 +1,6 @@
-//! URLs of pages that tools read: arguments are put into them, and their hosts are held to a list.
+//! URL templates of HTTP tools: argument substitution, and checks of their hosts against an allowlist.
 //!
-//! The reader of bundles and the toolbox ask the same functions, so that a tool that is accepted is one that can be
-//! called.
+//! The bundle loader and the toolbox use the same functions, so that a tool that passes validation can also be called.
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,16 +8,17 @@ use std::net::{IpAddr, Ipv4Addr};
 use serde_json::{Map, Value};
 use url::{Host, Url};
 
-/// The port of `https`, which a host is listed without.
+/// The default `https` port, which a listed host may omit.
 const USUAL_PORT: u16 = 443;
 
 /// The placeholder for the idempotency key in the URL of a write or a probe.
 pub const KEY_PLACEHOLDER: &str = "idempotency_key";
 
-/// The variable that carries the key of an HTTP write to a probe that is a program, and so has no URL to put it in.
+/// The environment variable that passes an HTTP write's idempotency key to a probe that is a program, and so has no URL
+/// to put it in.
 pub const KEY_VARIABLE: &str = "IDEMPOTENCY_KEY";
 
-/// The names that stand in braces in a template, each for an argument.
+/// Returns the argument names that appear in braces in `template`.
 pub fn placeholders(template: &str) -> impl Iterator<Item = &str> {
     let pieces = template.split('{').skip(1);
     pieces.filter_map(|piece| piece.split_once('}').map(|(name, _)| name))
@@ -27,8 +27,8 @@ pub fn placeholders(template: &str) -> impl Iterator<Item = &str> {
 /// Returns the URL with these arguments filled in. A query parameter is left out if all of its arguments are omitted or
 /// null; elsewhere such an argument is empty.
 ///
-/// An argument never changes which host is asked, and never leads out of its part of the path: none stands in front of
-/// the path, its characters are encoded, and `.` and `..` are refused.
+/// An argument can never change the host or escape its path segment: placeholders are not allowed before the path,
+/// values are percent-encoded, and `.` and `..` are rejected.
 pub fn filled(template: &str, arguments: &Map<String, Value>) -> Result<Url, String> {
     if server(template).contains('{') {
         return Err(format!(
@@ -90,9 +90,9 @@ pub fn filled_for_write(template: &str, arguments: &Map<String, Value>) -> Resul
     filled(template, arguments)
 }
 
-/// The beginning of a URL, up to the end of its host.
+/// Returns the start of a URL, up to the end of its authority.
 fn server(template: &str) -> &str {
-    // Clients read any number of slashes in front of a host, take `\` for one, and drop the ends of lines.
+    // Clients accept any number of slashes before the host, treat `\` as a slash, and ignore tabs and line breaks.
     let stands_before = |sign: char| matches!(sign, '/' | '\\' | '\t' | '\n' | '\r');
     let scheme = template.find(':').map_or(0, |colon| colon + 1);
     let host = template[scheme..].trim_start_matches(stands_before);
@@ -100,8 +100,8 @@ fn server(template: &str) -> &str {
     &template[..template.len() - host.len() + end]
 }
 
-/// Whether a part of a path is `.` or `..` for a server, which may decode characters more than once, take `\` for `/`,
-/// and leave out what stands behind a `;`.
+/// Whether a server could read any segment of `path` as `.` or `..`. A server may decode repeatedly, treat `\` as `/`,
+/// and ignore everything after a `;`.
 fn leads_elsewhere(path: &str) -> bool {
     let plain = decoded(path);
     let mut parts = plain.split(|byte| matches!(byte, b'/' | b'\\'));
@@ -111,12 +111,12 @@ fn leads_elsewhere(path: &str) -> bool {
     })
 }
 
-/// A text with its encoded characters decoded, however often they were encoded.
+/// Percent-decodes `text` repeatedly, until no escapes remain.
 fn decoded(text: &str) -> Vec<u8> {
     let mut signs: Vec<u8> = Vec::with_capacity(text.len());
     for byte in text.bytes() {
         signs.push(byte);
-        // What has been decoded may end another encoded sign.
+        // A decoded byte may complete another escape.
         while let [.., b'%', high, low] = *signs.as_slice()
             && let Some(sign) = sign_of(high, low)
         {
@@ -127,16 +127,17 @@ fn decoded(text: &str) -> Vec<u8> {
     signs
 }
 
-/// The character that two hexadecimal digits stand for.
+/// Parses two hexadecimal digits into a byte.
 fn sign_of(high: u8, low: u8) -> Option<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     u8::try_from(digit(high)? * 16 + digit(low)?).ok()
 }
 
-/// Why a page must not be asked for; nothing where one of these hosts has it.
+/// Returns the reason why `url` must not be requested, or `None` if `hosts` allows it.
 ///
-/// `api.example.org` stands for `https` on its usual port, and `api.example.org:8443` for that one. Without encryption
-/// only an address is asked that is listed with its port, such as `127.0.0.1:8080`: a name can be given to any machine.
+/// `api.example.org` allows `https` on the default port, and `api.example.org:8443` on that port. Plain `http` is
+/// allowed only for an IP address that is listed with its port, such as `127.0.0.1:8080`, because a name could be
+/// pointed at any machine.
 pub fn refusal(url: &Url, hosts: &[String]) -> Option<String> {
     let host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or_default();
@@ -155,7 +156,8 @@ pub fn refusal(url: &Url, hosts: &[String]) -> Option<String> {
     }
 }
 
-/// Headers that say who is asked, or where a request ends: a server may take what follows for another one.
+/// Headers that control routing or message framing. Overriding them could make a server treat the remaining bytes as
+/// another request.
 const OF_REQUESTS: [&str; 9] = [
     "connection",
     "content-length",
@@ -168,17 +170,17 @@ const OF_REQUESTS: [&str; 9] = [
     "upgrade",
 ];
 
-/// Whether a header may be sent with a page's request: a name such as `authorization`, and none that a request has by
-/// itself.
+/// Whether a tool may set this header: it must have a valid name, such as `authorization`, and not be reserved for the
+/// HTTP client.
 pub fn is_header(name: &str) -> bool {
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     let name = name.to_ascii_lowercase();
-    // Proxies are told by these what is meant for them.
+    // `proxy-*` headers are addressed to proxies.
     let is_of_request = OF_REQUESTS.contains(&&*name) || name.starts_with("proxy-");
     !name.is_empty() && name.bytes().all(is_name) && !is_of_request
 }
 
-/// An argument as it stands in a URL, before its characters are encoded.
+/// Converts an argument to its text in a URL, before percent-encoding.
 fn written(name: &str, value: &Value) -> Result<String, String> {
     match value {
         Value::Null => Ok(String::new()),
@@ -207,12 +209,12 @@ fn encoded(text: &str) -> String {
 pub fn is_public(address: IpAddr) -> bool {
     let [high, low] = match address {
         IpAddr::V4(address) => return is_public_v4(address),
-        // Other ways of writing an address of version 4.
+        // IPv6 forms that embed an IPv4 address.
         IpAddr::V6(address) => match address.segments() {
             [0, 0, 0, 0, 0, 0xffff, high, low]
             | [0x64, 0xff9b, 0, 0, 0, 0, high, low]
             | [0x2002, high, low, ..] => [high, low],
-            // Below lie tunnels and tests, and two more ranges for examples.
+            // `2001::/23` is for tunnels and tests. `2001:db8::/32` and `3fff::/20` are for documentation.
             [0x2001, second, ..] => return second >= 0x200 && second != 0xdb8,
             [0x3fff, 0..=0xfff, ..] => return false,
             [first, ..] => return first & 0xe000 == 0x2000,
@@ -226,7 +228,7 @@ const fn is_public_v4(address: Ipv4Addr) -> bool {
         address.octets(),
         [0 | 10 | 127 | 224..=255, ..]
             | [100, 64..=127, ..]
-            // Here one cloud has what others have at 169.254.169.254.
+            // One cloud uses this address for what others serve at 169.254.169.254.
             | [168, 63, 129, 16]
             | [169, 254, ..]
             | [172, 16..=31, ..]

@@ -1,9 +1,9 @@
-//! Where a text says a quotation.
+//! Quotation matching: finds a quotation in a text, despite differences in typography and line breaks.
 //!
-//! Two steps. First the letters alone are searched, without the white space and the hyphens between them: one pass by
-//! a linear search. Then each candidate is compared sign by sign, where a hyphen at a line's end may be a hyphen, part
-//! of a parted word, or both sides' own line end. What remains different is another text. The work is counted and has
-//! a bound in the length of both texts, so that no text, however it repeats itself, takes more than a few passes.
+//! First, a linear search finds candidates in the text with white space and hyphens removed. Then each candidate is
+//! compared character by character. A hyphen at the end of a line may match a hyphen, nothing if it splits a word, or a
+//! line-end hyphen on the other side. Any other difference is a mismatch. The work is counted and limited in proportion
+//! to the length of both texts, so even a highly repetitive text takes only a few passes.
 //!
 //! The first letter may differ in case, because writers adapt it to their own sentence. An exact match is preferred.
 
@@ -15,45 +15,45 @@ use crate::script;
 mod edge;
 mod initial;
 
-/// Shorter quotations would be found anywhere and prove nothing; in characters, where one of a script without spaces
-/// counts as two.
+/// Minimum length of a quotation, since shorter ones would match anywhere and prove nothing. A character of a script
+/// without spaces counts as two.
 pub const WEIGHT_MIN: usize = 8;
 
-/// Longer quotations, in characters, are no quotations but copies.
+/// Maximum length of a quotation, in characters. Anything longer is a copy rather than a quotation.
 pub const CHARS_MAX: usize = 2000;
 
-/// A quotation of this many characters may have been cut off at some length, and within its last word.
+/// A quotation of at least this many characters may have been truncated within its last word.
 const CUT_OFF_MIN: usize = 100;
 
-/// Most letters that are added to make that word whole.
+/// Maximum number of letters that are added to complete a truncated word.
 const REST_MAX: usize = 64;
 
-/// Passes over both texts that a search may take.
+/// Maximum work of a search, in passes over both texts.
 const PASSES_MAX: u64 = 24;
 
-/// A quotation that is looked for.
+/// A quotation prepared for searching.
 #[derive(Debug)]
 pub struct Quotation<'a> {
     text: &'a str,
     signs: Vec<Sign>,
-    /// Hyphens before and behind the words, which belong to it where they stand there too.
+    /// Leading and trailing hyphens, which become part of a match if the text has them too.
     edges: (Vec<Sign>, Vec<Sign>),
     letters: String,
-    /// The same quotation with its first letter in the other case.
+    /// Variants of the quotation with its first letter in the other case.
     recased: Vec<Self>,
 }
 
-/// Where it was found: the places of the first and the last character.
+/// The location of a quotation in the source text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Found {
-    /// Place of the first character.
+    /// Source offset of the first character.
     pub first: usize,
-    /// Place of the last character.
+    /// Source offset of the last character.
     pub last: usize,
 }
 
 impl<'a> Quotation<'a> {
-    /// Takes a quotation, unless it is too short or too long to be looked for.
+    /// Prepares a quotation. Returns `None` if it is too short or too long, or has no letter or digit.
     pub fn new(quote: &'a str) -> Option<Self> {
         let text = quote.trim_matches(|letter: char| letter.is_whitespace() || letter == '\u{feff}');
         let chars = text.chars().take(CHARS_MAX + 1).count();
@@ -89,22 +89,22 @@ impl<'a> Quotation<'a> {
             .then_some(quotation)
     }
 
-    /// The words as they were given, without white space at the ends.
+    /// Returns the original text, trimmed.
     pub const fn text(&self) -> &'a str {
         self.text
     }
 
-    /// How many signs it has once folded.
+    /// Returns the number of folded characters.
     pub const fn len(&self) -> usize {
         self.signs.len()
     }
 
-    /// Whether it has none; it never has.
+    /// Always returns `false`.
     pub const fn is_empty(&self) -> bool {
         self.signs.is_empty()
     }
 
-    /// Whether it begins with a negative number, whose sign is no hyphen.
+    /// Whether the quotation starts with a negative number, whose minus sign must not be ignored like a hyphen.
     fn is_negative(&self) -> bool {
         let (before, _) = &self.edges;
         let has_sign = before
@@ -122,17 +122,16 @@ const fn is_joint_letter(letter: char) -> bool {
     matches!(letter, ' ' | '\n' | '-' | BROKEN)
 }
 
-/// A folded text that can be searched again and again.
+/// A folded text prepared for repeated searches.
 #[derive(Debug)]
 pub struct Haystack {
     signs: Vec<Sign>,
     letters: String,
-    /// The sign of each byte of `letters`.
+    /// For each byte of `letters`, the index of its folded character.
     origins: Vec<u32>,
 }
 
 impl Haystack {
-    /// Prepares a folded text.
     pub fn new(folded: &Folded) -> Self {
         let signs = folded.signs().to_vec();
         let mut letters = String::with_capacity(signs.len());
@@ -150,18 +149,18 @@ impl Haystack {
         }
     }
 
-    /// Whether a quotation may begin or end at this place, because no letter, word or number stands on both sides.
+    /// Whether a quotation may start or end at source offset `place` without splitting a letter, word or number.
     pub fn is_whole_at(&self, place: usize) -> bool {
         let at = self.signs.partition_point(|sign| (sign.first as usize) < place);
         !edge::parts(&self.signs, at)
     }
 
-    /// The first place that says the quotation.
+    /// Returns the first match of the quotation.
     pub fn find(&self, quotation: &Quotation<'_>) -> Option<Found> {
         self.find_where(quotation, &|_| true).0
     }
 
-    /// The first place that says the quotation and is taken, with the work that it took, in signs looked at.
+    /// Returns the first match that `takes` accepts, and the work done, in characters examined.
     pub fn find_where(
         &self,
         quotation: &Quotation<'_>,
@@ -192,7 +191,7 @@ impl Haystack {
         let mut from = 0;
         while let Some(distance) = letters.get(from..).and_then(|rest| finder.find(rest)) {
             let at = from + distance;
-            // Each search looks at what it passes and at the needle once more.
+            // Each search examines the bytes that it skips, and the needle again.
             work += (distance + needle.len()) as u64;
             let start = self.origins[at] as usize;
             let mut comparison = Comparison {
@@ -215,8 +214,8 @@ impl Haystack {
         (None, work)
     }
 
-    /// A match with the hyphens around it that the quotation has too; nothing where it begins or ends inside of a word or
-    /// a number.
+    /// Extends a match by the quotation's leading and trailing hyphens. Returns `None` if the match starts or ends
+    /// inside a word or number.
     fn stands_alone(&self, start: usize, end: usize, quotation: &Quotation<'_>) -> Option<Found> {
         let (before, behind) = &quotation.edges;
         let alike = |(one, other): &(&Sign, &Sign)| same(one.letter, other.letter);
@@ -248,8 +247,8 @@ impl Haystack {
         })
     }
 
-    /// How many letters of the last word a long quotation lacks. What is cited has them all, so that it says what the file
-    /// says; numbers are never put together.
+    /// Returns the number of letters missing from the last word of a long quotation. The match includes them, so that
+    /// the citation agrees with the file. Numbers are never completed.
     fn rest_of_word(&self, until: usize, quotation: &Quotation<'_>) -> usize {
         let is_letter = |sign: &&Sign| is_part_of_word(sign.letter) && !sign.letter.is_numeric();
         let is_within = until
@@ -263,13 +262,13 @@ impl Haystack {
         rest.take_while(is_letter).count()
     }
 
-    /// The bytes of the letter that begins at this byte.
+    /// Returns the length in bytes of the character at offset `at` of `letters`.
     fn width(&self, at: usize) -> usize {
         self.letters[at..].chars().next().map_or(1, char::len_utf8)
     }
 }
 
-/// A walk along both texts at once.
+/// A character-by-character comparison of a quotation with a candidate in the text.
 struct Comparison<'a> {
     there: &'a [Sign],
     here: &'a [Sign],
@@ -278,7 +277,7 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Where the quotation ends in the text, if the text says it from here on.
+    /// Returns the end of the match in the text, or `None` if the candidate does not match.
     fn run(&mut self) -> Option<usize> {
         while self.at.1 < self.here.len() {
             self.steps += 1;
@@ -317,8 +316,8 @@ fn same(one: char, other: char) -> bool {
     plain(one) == plain(other)
 }
 
-/// How many signs of the other text stand for a hyphen at a line's end: a hyphen, a hyphen and white space, or none
-/// where it parts a word. Numbers are never put together, and neither are names before a capital.
+/// Returns the number of characters of `other` that match a line-end hyphen: a hyphen, a hyphen and white space, or
+/// none if it splits a word. Parts are never joined next to a digit or before a capital letter.
 fn broken(own: &[Sign], at: usize, other: &[Sign], place: usize) -> Option<usize> {
     if letter(other, place) == Some('-') {
         let white = letter(other, place + 1).is_some_and(|next| matches!(next, ' ' | '\n'));
@@ -331,7 +330,7 @@ fn broken(own: &[Sign], at: usize, other: &[Sign], place: usize) -> Option<usize
     parts_word.then_some(0)
 }
 
-/// Whether a line end stands between two characters of a script that ends lines anywhere.
+/// Whether the line break at `at` is within text of a script that allows line breaks anywhere.
 fn is_seam(signs: &[Sign], at: usize) -> bool {
     let sides = [at.checked_sub(1), Some(at + 1)].map(|at| at.and_then(|at| letter(signs, at)));
     let [Some(before), Some(after)] = sides else {

@@ -1,6 +1,8 @@
-//! Takes secrets out of texts, in every form in which a program or a server usually repeats one: as it is, in base64, in
-//! hexadecimal digits, each also where its letters are written as others, as in JSON and addresses. What is heard line by
-//! line may hold one line of a secret that has several, or of a form that was wrapped, so each of these is hidden as well.
+//! Redaction of secrets from text.
+//!
+//! A secret is recognized in the forms in which programs and servers commonly echo one: verbatim, in base64 and in
+//! hexadecimal, each also with escapes as in JSON and URLs. Output that is processed line by line may contain just one
+//! line of a multi-line secret or of a wrapped encoding, so each such line is redacted too.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,34 +15,35 @@ use serde_json::Value;
 
 mod written;
 
-/// Shorter values are no secrets, and would be found everywhere.
+/// Shorter values are not treated as secrets, because they would match everywhere.
 const BYTES_MIN: usize = 4;
 
-/// Shorter lines of a value say little of it, and are found in other texts.
+/// Minimum length of a line of a secret. Shorter lines reveal little, and would match unrelated text.
 const LINE_BYTES_MIN: usize = 8;
 
-/// Shorter values can be found among the letters and digits of any text, once nothing else is read of it.
+/// Minimum length for matching with punctuation and white space removed. Shorter values would match unrelated text.
 const BARE_BYTES_MIN: usize = 12;
 
-/// How often signs are read that stand for signs, such as those of JSON in a text of JSON in an address.
+/// Maximum depth of nested escapes that are decoded, such as JSON within a JSON string within a URL.
 const LAYERS: usize = 3;
 
-/// Most bytes that are written for one byte of a secret: `\u0073`.
+/// Maximum length of the escape for one byte of a secret: `\u0073`.
 const BYTES_FOR_ONE: usize = 6;
 
-/// Letters in a line of base64: as the program of this name wraps it, and as it stands in files of keys.
+/// Line widths of base64, as wrapped by the `base64` command and in PEM key files.
 const BASE64_COLUMNS: [usize; 2] = [76, 64];
 
-/// Bytes in a line of hexadecimal digits, as `xxd` wraps them.
+/// Bytes per line of hexadecimal output, as wrapped by `xxd`.
 const BYTES_IN_HEX_LINE: usize = 30;
 
-/// Values of switches. They are no secrets, and JSON in which they were replaced could not be read.
+/// JSON literals, as used for flags. They are not secrets, and replacing them would make JSON invalid.
 const SWITCHES: [&str; 3] = ["true", "false", "null"];
 
-/// Parts of the names of settings that are secrets.
+/// Substrings that mark a setting's name as that of a secret.
 const SECRET_NAMES: [&str; 7] = ["KEY", "TOKEN", "SECRET", "PASS", "CREDENTIAL", "AUTH", "COOKIE"];
 
-/// Whether a setting is a secret: by its name, such as `API_KEY`, or as an address with a login, such as that of a database.
+/// Whether a setting is a secret, judging by a name such as `API_KEY` or by a URL with credentials, such as a
+/// database's.
 pub fn is_secret(name: &str, value: &str) -> bool {
     let name = name.to_uppercase();
     let has_login = value
@@ -49,29 +52,29 @@ pub fn is_secret(name: &str, value: &str) -> bool {
     has_login || SECRET_NAMES.iter().any(|part| name.contains(part))
 }
 
-/// Knows some secrets by their names.
+/// Replaces known secrets with their names.
 #[derive(Debug, Clone, Default)]
 pub struct Redactor {
-    /// `None` where there is nothing to hide.
+    /// A matcher for all forms of the secrets. `None` if there are no secrets.
     forms: Option<AhoCorasick>,
-    /// What stands in the place of each form, such as `[API_KEY]`.
+    /// The replacement for each form, such as `[API_KEY]`.
     names: Vec<String>,
     longest: usize,
 }
 
-/// A secret in a text.
+/// An occurrence of a secret in a text.
 #[derive(Debug)]
 struct Found {
     place: Range<usize>,
-    /// The number of the form by which it is known.
+    /// The index of the form that matched.
     form: usize,
 }
 
-/// Where in a text something stands that was found in what it says.
+/// Maps a range in decoded text to its range in the original text.
 type Whence<'a> = dyn Fn(&Range<usize>) -> Range<usize> + 'a;
 
 impl Redactor {
-    /// Hides these values, each behind its name.
+    /// Creates a redactor from pairs of name and value.
     pub fn new<'a>(secrets: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let mut forms: BTreeMap<Vec<u8>, &str> = BTreeMap::new();
         let mut longest = 0;
@@ -88,7 +91,8 @@ impl Redactor {
             return Self::default();
         }
         let names = forms.values().map(|name| format!("[{name}]")).collect();
-        // It is made for every program that starts, and the faster kind takes longer to make than most of them run.
+        // A redactor is built for every program that starts, and the faster automaton takes longer to build than most
+        // programs run.
         let kind = Some(AhoCorasickKind::ContiguousNFA);
         let forms = AhoCorasick::builder().kind(kind).build(forms.keys());
         Self {
@@ -98,18 +102,18 @@ impl Redactor {
         }
     }
 
-    /// Most bytes that a secret takes: what is left of a text that was cut may begin with as many bytes less one of it.
+    /// Returns the maximum length of an encoded secret, in bytes. A truncated text may start with a fragment of one
+    /// that is up to one byte shorter.
     pub const fn longest(&self) -> usize {
         self.longest
     }
 
-    /// The text without the secrets. Where it is JSON, or lines of JSON, and has held one, it is written anew and is JSON
-    /// still.
+    /// Redacts `text`. JSON or JSON Lines that contained a secret is serialized again, so that it remains valid.
     pub fn text<'a>(&self, text: &'a str) -> Cow<'a, str> {
         self.cleaned(text).map_or(Cow::Borrowed(text), Cow::Owned)
     }
 
-    /// The same for bytes that need not be text.
+    /// Like [`Self::text`], but for bytes that need not be UTF-8.
     pub fn bytes<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
         if let Ok(text) = str::from_utf8(bytes) {
             return match self.cleaned(text) {
@@ -123,7 +127,7 @@ impl Redactor {
         }
     }
 
-    /// The secrets in a text, in order and apart from each other.
+    /// Returns the occurrences of secrets in `text`, in order and without overlaps.
     fn found(&self, text: &[u8]) -> Vec<Found> {
         let mut found = Vec::new();
         if let Some(forms) = &self.forms {
@@ -137,7 +141,7 @@ impl Redactor {
         apart
     }
 
-    /// A text with names in the place of these secrets, each between these marks.
+    /// Replaces each occurrence in `text` with the secret's name, enclosed in `mark`.
     fn without<'a>(&self, found: impl IntoIterator<Item = &'a Found>, text: &[u8], mark: &str) -> Vec<u8> {
         let mut clean = Vec::with_capacity(text.len());
         let mut end = 0;
@@ -150,7 +154,7 @@ impl Redactor {
         clean
     }
 
-    /// A text without the secrets that it holds; `None` where it holds none.
+    /// Redacts `text`, or returns `None` if it contains no secret.
     fn cleaned(&self, text: &str) -> Option<String> {
         let found = self.found(text.as_bytes());
         if found.is_empty() {
@@ -158,14 +162,15 @@ impl Redactor {
         }
         let by_parts = self.cleaned_json(text, &found);
         let clean = match by_parts.or_else(|| self.cleaned_lines(text, &found)) {
-            // What was written in another way may only now be known.
+            // Search again, because serializing may have made further secrets recognizable.
             Some(text) => self.without(&self.found(text.as_bytes()), text.as_bytes(), ""),
             None => self.without(&found, text.as_bytes(), ""),
         };
         Some(String::from_utf8_lossy(&clean).into_owned())
     }
 
-    /// The lines of a text, each by itself: any of them may be JSON. Nothing where a secret stands in several.
+    /// Redacts each line separately, since any of them may be JSON. Returns `None` if there is only one line, or a
+    /// secret spans lines.
     fn cleaned_lines(&self, text: &str, found: &[Found]) -> Option<String> {
         let mut secrets = found.iter().map(|found| &text.as_bytes()[found.place.clone()]);
         if !text.contains('\n') || secrets.any(|secret| secret.contains(&b'\n')) {
@@ -175,14 +180,14 @@ impl Redactor {
         Some(lines.join("\n"))
     }
 
-    /// JSON with its texts and numbers cleaned one by one, so that it stays JSON.
+    /// Redacts the strings and numbers of a JSON text individually, so that it remains valid.
     fn cleaned_json(&self, text: &str, found: &[Found]) -> Option<String> {
         let mut value = serde_json::from_str::<Value>(text).ok()?;
         if value.is_number() {
-            // Digits alone are a text like any other.
+            // Treat a bare number as plain text.
             return None;
         }
-        // A secret that is JSON itself is more than one text, and becomes one.
+        // A secret that is itself JSON spans several strings, so replace it with a single one.
         let text = text.as_bytes();
         let is_more = |found: &&Found| holds_quotation_mark(&text[found.place.clone()]);
         let is_changed = found.iter().any(|found| is_more(&found));
@@ -193,7 +198,7 @@ impl Redactor {
         (self.clean(&mut value) || is_changed).then(|| value.to_string())
     }
 
-    /// Takes the secrets out of all texts of a value, and says whether there were any.
+    /// Redacts all keys, strings and numbers in `value`, and returns whether any contained a secret.
     fn clean(&self, value: &mut Value) -> bool {
         let mut found = false;
         match value {
@@ -204,7 +209,7 @@ impl Redactor {
                     found = true;
                 }
             }
-            // It may be JSON itself, where a program hands on what another one has said.
+            // The string may itself be JSON, if a program passes on another one's output.
             Value::String(text) => {
                 if let Some(cleaned) = self.cleaned(text) {
                     *text = cleaned;
@@ -229,13 +234,14 @@ impl Redactor {
     }
 }
 
-/// Whether a part of JSON reaches beyond one of its texts.
+/// Whether a JSON fragment has an unescaped quotation mark, and so extends beyond one string.
 fn holds_quotation_mark(part: &[u8]) -> bool {
     let is_escaped = |at: usize| at > 0 && part[at - 1] == b'\\';
     (0..part.len()).any(|at| part[at] == b'"' && !is_escaped(at))
 }
 
-/// Looks for forms of secrets in a text, and in what it says where this many layers of signs stand for others.
+/// Searches `text` for secrets: verbatim, with punctuation removed, and after decoding up to `layers` levels of
+/// escapes.
 fn look(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, layers: usize, found: &mut Vec<Found>) {
     found.extend(within(forms, text, whence, BYTES_MIN));
     if let Some(bare) = written::bare(text) {
@@ -250,7 +256,7 @@ fn look(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, layers: usize, fo
     }
 }
 
-/// The forms of at least this length that stand in a text.
+/// Returns the matches of at least `bytes_min` bytes, with their ranges mapped to the original text.
 fn within(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, bytes_min: usize) -> Vec<Found> {
     let mut apart = Vec::new();
     for form in forms.find_overlapping_iter(text) {
@@ -266,8 +272,8 @@ fn within(forms: &AhoCorasick, text: &[u8], whence: &Whence<'_>, bytes_min: usiz
     apart
 }
 
-/// Adds a secret to others that end no later. Those that share letters become one, under the name of the longest: what was
-/// left of one would tell the rest.
+/// Appends a match to a list of matches that end no later. Overlapping ones are merged under the name of the longest,
+/// because a remainder of one secret could reveal the rest.
 fn add(apart: &mut Vec<Found>, mut new: Found) {
     while let Some(last) = apart.pop_if(|last| last.place.end > new.place.start) {
         if last.place.len() > new.place.len() {
@@ -278,8 +284,7 @@ fn add(apart: &mut Vec<Found>, mut new: Found) {
     apart.push(new);
 }
 
-/// A value and the secrets within it: services hand out their keys in files of JSON, and programs take them out of
-/// these.
+/// Returns `value` and the secrets nested in it. Services issue keys in JSON files, from which programs extract them.
 fn with_inner(value: &str) -> Vec<String> {
     let mut values = vec![value.to_owned()];
     if let Ok(parsed) = serde_json::from_str::<Value>(value) {
@@ -303,16 +308,16 @@ fn gather_secrets(value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// The forms in which a value is usually repeated.
+/// Returns the encodings in which a value is commonly echoed.
 fn forms_of(value: &str) -> Vec<Vec<u8>> {
     let bytes = value.as_bytes();
     let mut forms = vec![value.to_owned(), hex(bytes, lower), hex(bytes, upper)];
     if value.len() >= LINE_BYTES_MIN {
-        // Names of hosts are told like this.
+        // Host names are reported in lower case.
         forms.push(value.to_ascii_lowercase());
     }
-    // Within a longer text a value may begin at any of three places of a group, and shares its first and last letter
-    // with what stands beside it.
+    // In a longer base64 text, a value may start at any of the three offsets in a group. Its first and last characters
+    // also depend on the adjacent bytes.
     for before in 0..3 {
         let padded = [&vec![0; before], bytes].concat();
         let first = [0, 2, 3][before];
@@ -325,7 +330,8 @@ fn forms_of(value: &str) -> Vec<Vec<u8>> {
     forms.into_iter().map(String::into_bytes).collect()
 }
 
-/// A form as it is known in what a text says: a value may hold signs that look as if they stood for others, such as `%41`.
+/// Returns a form together with its decoded variants. A secret may contain text that looks like an escape, such as
+/// `%41`, which the search will decode.
 fn as_read(form: Vec<u8>) -> Vec<Vec<u8>> {
     let read = |form: &Vec<u8>| written::signs(form).map(|read| read.letters);
     let mut forms: Vec<Vec<u8>> = std::iter::successors(Some(form), read).take(1 + LAYERS).collect();
@@ -336,16 +342,16 @@ fn as_read(form: Vec<u8>) -> Vec<Vec<u8>> {
     forms
 }
 
-/// What stands alone in a line where a value is told in several: its own lines, and those of wrapped forms.
+/// Returns the individual lines that a value can be printed as: its own lines, and the lines of its wrapped encodings.
 fn lines_of(value: &str) -> Vec<Vec<u8>> {
-    // The frame around a key is the same for all.
+    // PEM delimiters are the same for all keys.
     let own = value
         .lines()
         .map(str::trim)
         .filter(|line| !line.starts_with("-----"));
     let mut lines: Vec<Vec<u8>> = own.map(|line| line.as_bytes().to_owned()).collect();
     let encoded = STANDARD_NO_PAD.encode(value).into_bytes();
-    // What follows the value, such as the end of its line, has a part in its last letter.
+    // The last character also depends on the bytes after the value, such as a newline.
     let last = encoded.len() - usize::from(!value.len().is_multiple_of(3));
     for columns in BASE64_COLUMNS {
         lines.extend(encoded[..last].chunks(columns).map(<[u8]>::to_vec));

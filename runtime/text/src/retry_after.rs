@@ -1,13 +1,13 @@
-//! The wait that the headers of an HTTP response ask for.
+//! Parsing of the retry delay from HTTP response headers.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use anthill_contracts::ports::clock::Timestamp;
 
-/// A larger reset of a rate limit is a time since 1970, and not a wait.
+/// A larger rate limit reset value is a Unix timestamp, not a delay.
 const RESET_SECONDS_MAX: f64 = 1e9;
 
-/// Returns the wait of `Retry-After`, in any of the forms in use. `header` returns the value of a header.
+/// Returns the delay that `Retry-After` requests, in any of its common forms. `header` looks up a header's value.
 pub fn asked<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
     if let Some(ms) = header("retry-after-ms").and_then(number) {
         return seconds(ms / 1000.0);
@@ -27,7 +27,7 @@ pub fn asked<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Op
     )
 }
 
-/// Returns the wait until a rate limit resets, if it is used up.
+/// Returns the delay until the rate limit resets, if it is exhausted.
 pub fn of_rate_limit<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
     ["x-ratelimit", "ratelimit", "x-rate-limit"]
         .iter()

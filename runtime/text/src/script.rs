@@ -1,4 +1,4 @@
-//! What the script of a character says about words and sentences.
+//! Classification of characters by script, for word and sentence segmentation.
 
 /// Whether a character belongs to a script that puts no space between words: Chinese, Japanese, Thai and its
 /// neighbours. Korean has spaces.
@@ -6,7 +6,8 @@ pub const fn is_unspaced(letter: char) -> bool {
     is_ideographic(letter) || is_syllabic(letter)
 }
 
-/// Han ideographs and kana: one character is a third of a word or more, and a line may end anywhere.
+/// Whether this is a Han ideograph or kana. In these scripts a character is a third of a word or more, and a line may
+/// break anywhere.
 pub const fn is_ideographic(letter: char) -> bool {
     matches!(letter,
         '\u{2e80}'..='\u{2fdf}' | '\u{3005}'..='\u{3007}' | '\u{3021}'..='\u{3029}' | '\u{3031}'..='\u{3035}'
@@ -15,14 +16,14 @@ pub const fn is_ideographic(letter: char) -> bool {
         | '\u{ff66}'..='\u{ff9f}' | '\u{1b000}'..='\u{1b16f}' | '\u{20000}'..='\u{323af}')
 }
 
-/// Scripts of South East Asia: syllables without spaces between words.
+/// Whether this belongs to a Southeast Asian script that writes syllables without spaces between words.
 pub const fn is_syllabic(letter: char) -> bool {
     matches!(letter,
         '\u{0e00}'..='\u{0eff}' | '\u{1000}'..='\u{109f}' | '\u{1780}'..='\u{17ff}' | '\u{19e0}'..='\u{19ff}'
         | '\u{1a20}'..='\u{1aaf}' | '\u{a9e0}'..='\u{a9ff}' | '\u{aa60}'..='\u{aa7f}')
 }
 
-/// Whether it is a sign of hiragana, in which Japanese writes particles and endings.
+/// Whether this is a hiragana character, in which Japanese writes particles and endings.
 pub const fn is_hiragana(letter: char) -> bool {
     matches!(letter, '\u{3041}'..='\u{309f}')
 }

@@ -1,26 +1,26 @@
-//! Where sentences begin and end, by what their language does.
+//! Multilingual sentence segmentation.
 //!
-//! Boundaries are Unicode's, which know the full stops of all scripts, but not after abbreviations and not before a
-//! small letter. Thai and its neighbours end sentences with a space at most, so there a space ends one that is long
-//! enough.
+//! It uses Unicode's sentence boundaries, which cover the full stops of all scripts, but does not split after an
+//! abbreviation or before a lowercase letter. Thai and related scripts end a sentence with at most a space, so in them
+//! a space ends a sentence that is long enough.
 
 use unicode_segmentation::UnicodeSegmentation as _;
 
 use crate::script;
 
-/// A sentence of a script without full stops is ended at a space from here on, in characters.
+/// Minimum number of characters after which a space ends a sentence in a script without full stops.
 const SPACED_CHARS_MIN: usize = 60;
 
-/// Signs in a row, neither letters nor digits, that are looked at together: a row of more ends no sentence.
+/// Maximum run of non-alphanumeric characters that is segmented as a unit. A longer run ends no sentence.
 const SIGNS_MAX: usize = 32;
 
-/// Longest abbreviation that is known, in bytes, with the signs that may stand before it.
+/// Maximum length of a known abbreviation in bytes, including any leading punctuation.
 const ABBREVIATION_BYTES_MAX: usize = 32;
 
-/// Quotation marks and brackets that may stand behind the full stop of a sentence.
+/// Maximum number of closing quotation marks and brackets after the full stop of a sentence.
 const CLOSING_MAX: usize = 16;
 
-/// Sentences with their offsets, without white space at their ends.
+/// Splits `text` into trimmed sentences, each with its byte offset.
 pub fn split(text: &str) -> Vec<(usize, &str)> {
     let mut sentences = Vec::new();
     let mut start = 0;
@@ -37,10 +37,10 @@ pub fn split(text: &str) -> Vec<(usize, &str)> {
     sentences
 }
 
-/// Where sentences may end by the rules of Unicode.
+/// Returns the candidate sentence ends according to Unicode's rules.
 ///
-/// From each sign behind a full stop, the library looks ahead to the next letter, which takes the square of their number. So
-/// it is given a text in parts, and a part ends within a long row of signs.
+/// The segmenter looks ahead to the next letter from every symbol after a full stop, which takes quadratic time. The
+/// text is therefore passed to it in parts, split within long runs of symbols.
 fn bounds(text: &str) -> Vec<usize> {
     let mut parts = Vec::new();
     let mut signs = 0;
@@ -57,14 +57,14 @@ fn bounds(text: &str) -> Vec<usize> {
     for until in parts {
         let pieces = text[from..until].split_sentence_bound_indices();
         let ends = pieces.map(|(at, piece)| from + at + piece.len());
-        // No sentence has to end where a part does.
+        // The end of a part is not necessarily the end of a sentence.
         bounds.extend(ends.filter(|end| *end < until || until == text.len()));
         from = until;
     }
     bounds
 }
 
-/// Adds a sentence, in parts where only spaces end sentences in its script.
+/// Adds a sentence, splitting it at spaces if its script has no full stops.
 fn push_spaced<'a>(out: &mut Vec<(usize, &'a str)>, text: &'a str, range: std::ops::Range<usize>) {
     let mut start = range.start;
     let mut chars = 0_usize;
@@ -123,7 +123,7 @@ fn ends_in_abbreviation(text: &str) -> bool {
     initial || ABBREVIATIONS.contains(&last.as_str())
 }
 
-/// Whether a text ends as sentences end, in any script.
+/// Whether `text` ends with sentence-final punctuation of any script, ignoring closing quotation marks and brackets.
 pub fn is_ended(text: &str) -> bool {
     let mut end = text.chars().rev().take(CLOSING_MAX + 1);
     end.find(|letter| !is_closing(*letter)).is_some_and(ends_sentence)
@@ -153,7 +153,7 @@ const fn is_closing(letter: char) -> bool {
     )
 }
 
-/// The full stops, question marks and exclamation marks of the scripts.
+/// Whether this is a full stop, question mark or exclamation mark in any script.
 const fn ends_sentence(letter: char) -> bool {
     matches!(
         letter,
@@ -182,7 +182,7 @@ const fn ends_sentence(letter: char) -> bool {
     )
 }
 
-/// The full stop of a text's script, to end a text that has none.
+/// Returns the full stop of the text's script, for ending a text that has none.
 pub fn full_stop(text: &str) -> char {
     match text.chars().rev().find(|letter| letter.is_alphabetic()) {
         Some(letter) if script::is_ideographic(letter) => '\u{3002}',

@@ -9,7 +9,7 @@ use serde::de::{self, DeserializeOwned, Deserializer as _, Visitor};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer, Error, ValueDeserializer};
 
-/// Accepts only finite numbers. A visitor is used because its errors carry the position of the value.
+/// A visitor that accepts only finite numbers. Unlike a plain check, its errors carry the position of the value.
 struct Finite;
 
 impl Visitor<'_> for Finite {
@@ -29,7 +29,6 @@ impl Visitor<'_> for Finite {
     }
 }
 
-/// Parses a document into a value.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     T::deserialize(deserializer(text)?)
 }
@@ -43,7 +42,7 @@ pub fn deserializer(text: &str) -> Result<Deserializer<'_>, Error> {
     Ok(root.into())
 }
 
-/// The parser limits nesting, which bounds this recursion.
+/// Converts dates to strings and rejects non-finite numbers. The parser limits nesting, which limits this recursion.
 fn convert(value: &mut Spanned<DeValue<'_>>, text: &str) -> Result<(), Error> {
     let span = value.span();
     match value.get_mut() {

@@ -1,6 +1,6 @@
-//! Variables in the texts of `.mcp.json`: `${NAME}`, `${NAME:-DEFAULT}`, and `${env:NAME}` as editors write it.
+//! Variable expansion for `.mcp.json`: `${NAME}`, `${NAME:-DEFAULT}`, and the `${env:NAME}` form that editors use.
 
-/// Replaces each variable by what `value` returns for its name and default. Anything else stays as it is.
+/// Replaces each variable with the result of calling `value` with its name and default. All other text is unchanged.
 pub fn expand<E>(
     template: &str,
     mut value: impl FnMut(&str, Option<&str>) -> Result<String, E>,

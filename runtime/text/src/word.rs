@@ -1,9 +1,8 @@
-//! Words of a text as terms that can be compared: in one normal form, in lower case, without function words, reduced
-//! to their stem.
+//! Tokenization into comparable terms: words are normalized, lowercased and stemmed, and stop words are removed.
 //!
-//! A language is told by its function words. Scripts without spaces are taken as pairs of characters between particles,
-//! which needs no dictionary and finds every word of two characters; Thai and its neighbours as groups of three. Of Korean
-//! words the first two syllables count, which are what their particles and endings leave alone.
+//! The language is detected from its stop words. Scripts without spaces are split at particles and then into character
+//! bigrams, which needs no dictionary and finds every two-character word. Thai and related scripts use trigrams. A
+//! Korean word is reduced to its first two syllables, which its particles and endings do not change.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -18,19 +17,19 @@ use crate::script;
 
 mod stop;
 
-/// Longest word that is taken as one; what is longer is data.
+/// Maximum length of a word. Anything longer is treated as data and ignored.
 const WORD_BYTES_MAX: usize = 64;
 
-/// How much of a text is looked at to tell its language, in words.
+/// Number of words sampled to detect a text's language.
 const SAMPLE_WORDS: usize = 2000;
 
-/// Share of function words that tells a language, one in this many words.
+/// A language is detected only if at least one in this many words is one of its stop words.
 const FUNCTION_WORD_ONE_IN: usize = 12;
 
-/// Characters of a group in scripts of syllables.
+/// The n-gram length for syllabic scripts.
 const GROUP: usize = 3;
 
-/// A text in the form in which its words are compared, case kept.
+/// Normalizes `text` for word comparison, preserving case.
 pub fn normal(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return Cow::Borrowed(text);
@@ -43,14 +42,14 @@ pub fn normal(text: &str) -> Cow<'_, str> {
     )
 }
 
-/// A text as it is compared with others: lower case, white space closed up, without a full stop at its end.
+/// Normalizes `text` for comparison as a whole: lowercases it, collapses white space and removes trailing full stops.
 pub fn compared(text: &str) -> String {
     let plain = normal(text).to_lowercase();
     let words: Vec<&str> = plain.split_whitespace().collect();
     words.join(" ").trim_end_matches(['.', '\u{3002}']).to_owned()
 }
 
-/// What is needed to turn words into terms.
+/// A language's stemmer and word lists, for turning words into terms.
 pub struct Language {
     stemmer: Stemmer,
     is_english: bool,
@@ -58,11 +57,11 @@ pub struct Language {
     weak: HashSet<String>,
 }
 
-/// Every known language, built once: indexing the stop words takes longer than reading most texts.
+/// All known languages, built once because indexing the stop words takes longer than tokenizing most texts.
 static KNOWN: LazyLock<Vec<Language>> =
     LazyLock::new(|| stop::LANGUAGES.iter().map(Language::known).collect());
 
-/// For each function word, the languages that have it, as indices into [`KNOWN`].
+/// For each stop word, the languages that have it, as indices into [`KNOWN`].
 static FUNCTION_WORDS: LazyLock<HashMap<&'static str, Vec<usize>>> = LazyLock::new(|| {
     let mut words: HashMap<&'static str, Vec<usize>> = HashMap::new();
     for (place, language) in KNOWN.iter().enumerate() {
@@ -74,12 +73,12 @@ static FUNCTION_WORDS: LazyLock<HashMap<&'static str, Vec<usize>>> = LazyLock::n
 });
 
 impl Language {
-    /// English, which is taken where nothing speaks for another language.
+    /// Returns English, the default language.
     pub fn english() -> &'static Self {
         &KNOWN[0]
     }
 
-    /// The language of a text.
+    /// Detects the language of `text`, defaulting to English.
     pub fn of(text: &str) -> &'static Self {
         let plain = normal(text);
         let mut counts = vec![0_usize; KNOWN.len()];
@@ -97,7 +96,7 @@ impl Language {
         let told = counts.into_iter().zip(&*KNOWN);
         let best = told
             .filter(|(count, _)| count * FUNCTION_WORD_ONE_IN >= words)
-            // Of equal ones the first.
+            // The first language wins a tie.
             .min_by_key(|(count, _)| std::cmp::Reverse(*count));
         best.map_or_else(Self::english, |(_, known)| known)
     }
@@ -117,18 +116,18 @@ impl Language {
         }
     }
 
-    /// Whether a word, in lower case, only holds sentences together.
+    /// Whether a lowercase word is a stop word.
     pub fn is_stop(&self, word: &str) -> bool {
         self.stop.contains(word)
     }
 
-    /// Whether a term is weak evidence for what is asked.
+    /// Whether a term is so common in questions that it is only weak evidence of relevance.
     pub fn is_weak(&self, term: &str) -> bool {
         self.weak.contains(term)
     }
 
-    /// The terms of a text, in order, repetitions included. A name such as `read_file` counts as itself and as its
-    /// parts, a word that a line's end parts as a whole and as its parts.
+    /// Returns the terms of `text` in order, including repetitions. An identifier such as `read_file` and a word
+    /// hyphenated at a line break both yield the whole as well as the parts.
     pub fn terms(&self, text: &str) -> Vec<String> {
         let plain = normal(text);
         let mut terms = Terms {
@@ -167,7 +166,7 @@ impl Language {
     fn term(&self, word: &str) -> Option<String> {
         let word = word.strip_suffix("'s").unwrap_or(word).trim_matches('_');
         let single_letter = word.len() == 1 && !word.starts_with(|c: char| c.is_ascii_digit());
-        // "don't" and its kind are one word of letters and an apostrophe.
+        // A contraction such as "don't" is tokenized as one word with an apostrophe.
         let contraction = self.is_english && word.contains('\'');
         if word.is_empty() || single_letter || contraction || self.is_stop(word) {
             return None;
@@ -181,14 +180,14 @@ impl Language {
     }
 }
 
-/// Whether white space after a hyphen parts one word: `phero- mone`.
+/// Whether a hyphen followed by white space splits a single word, as in `phero- mone`.
 fn is_parted(between: &str, next: &str) -> bool {
     let white = between.strip_prefix('-');
     white.is_some_and(|white| !white.is_empty() && white.trim().is_empty())
         && next.starts_with(char::is_lowercase)
 }
 
-/// The first two syllables of a Korean word, because its particles and endings are written behind them.
+/// Returns the first two syllables of a Korean word, which precede its particles and endings.
 fn korean_stem(word: &str) -> Option<String> {
     let is_korean = word
         .chars()
@@ -217,7 +216,7 @@ impl Terms<'_> {
         self.found.extend(self.language.term(&word));
     }
 
-    /// Adds a run of a script without spaces.
+    /// Adds the terms of a run of text in a script without spaces.
     fn unspaced(&mut self, run: Option<&str>) {
         let mut rest = run.unwrap_or_default();
         let mut start = 0;
@@ -242,7 +241,7 @@ impl Terms<'_> {
         self.groups(&rest[start..]);
     }
 
-    /// Japanese that is written in kana alone.
+    /// Adds hiragana bigrams, for Japanese that is written only in kana.
     fn kana(&mut self, text: &str) {
         let letters: Vec<char> = text
             .chars()
@@ -267,7 +266,7 @@ impl Terms<'_> {
     }
 }
 
-/// How many words a text has, where scripts without spaces count two characters as a word.
+/// Counts the words in `text`. In scripts without spaces, two characters count as one word.
 pub fn count(text: &str) -> usize {
     let mut words = 0;
     let mut letters = 0;

@@ -1,11 +1,11 @@
-//! The metrics of this crate: names as constants, so that dashboards and tests can name only what exists.
+//! Metric names for this crate, as constants so that dashboards and tests can only refer to metrics that exist.
 
 use metrics::{counter, describe_counter};
 
-/// Calls that the toolbox has carried out, by `tool` (`of_bundle` for all that bundles bring, `unknown` for those that there are
-/// not) and `outcome` (`ok` or `refused`).
+/// Tool calls, by `tool` (`of_bundle` for all bundle-defined tools, `unknown` for nonexistent ones) and `outcome` (`ok`
+/// or `refused`).
 pub const CALLS: &str = "anthill_tools_calls_total";
-/// Search indexes that were built.
+/// Search indexes built.
 pub const INDEXES: &str = "anthill_tools_indexes_total";
 
 /// Describes every metric of this crate to the installed recorder.
@@ -22,7 +22,8 @@ pub fn describe() {
     begin_at_zero();
 }
 
-/// A counter that appears with its first event shows no increase, and its alert stays silent.
+/// Initializes the counters to zero. A counter that first appears with an event shows no increase, so its alert would
+/// not fire.
 fn begin_at_zero() {
     counter!(INDEXES).increment(0);
     for tool in ["of_bundle", "unknown"] {
@@ -30,7 +31,7 @@ fn begin_at_zero() {
     }
 }
 
-/// Counts calls of a tool from the moment at which it is there.
+/// Initializes a tool's call counters to zero.
 pub(crate) fn tool_known(name: &str) {
     for outcome in ["ok", "refused"] {
         counter!(CALLS, "tool" => name.to_owned(), "outcome" => outcome).increment(0);

@@ -1,9 +1,9 @@
-//! The tools that every node offers: look around, read and search in a job's inputs; and those that a job's bundle
-//! brings.
+//! The standard toolbox: built-in tools that list, read and search a job's inputs, and the runner for bundle-defined
+//! tools.
 //!
-//! A tool never fails the runtime. Wrong arguments, a file that is gone or a defect in a tool come back as an output
-//! with `ok: false` whose text tells the model what to mend. All work blocks on the disk, so all of it runs on the
-//! blocking pool. `post_artifact` is only described here: what it does is up to the worker and its blackboard.
+//! A tool never fails the runtime. Invalid arguments, a missing file or a bug in a tool produce an output with
+//! `ok: false`, whose text explains the problem to the model. The built-in tools block on disk I/O, so they run on the
+//! blocking pool. `post_artifact` is only declared here; the worker agent and its blackboard implement it.
 
 use std::sync::Arc;
 
@@ -45,20 +45,18 @@ pub use self::index::INDEX_BYTES_MAX;
 pub use self::output::OUTPUT_BYTES_MAX;
 pub use self::own::{OwnToolPorts, RESULT_BYTES_MAX, http_client};
 
-/// The name of the tool that posts an artifact.
 pub const POST_ARTIFACT: &str = "post_artifact";
 
-/// `list_files`, `read_file`, `search`, `grep` and `glob` over the inputs of whatever job asks.
+/// The toolbox that all jobs share. It provides `list_files`, `read_file`, `search`, `grep` and `glob` over the calling
+/// job's inputs.
 pub struct StandardToolbox {
     tools: Vec<Arc<Tool>>,
     views: Arc<Views>,
-    /// `None` where no tool of a bundle can be carried out.
     own: Option<OwnToolRunner>,
-    /// `None` where no job can have a workspace.
     workspaces: Option<Arc<dyn WorkspacePrograms>>,
 }
 
-/// One tool: how it is described, what it takes, and what it does.
+/// A built-in tool's spec, argument schema and handler.
 struct Tool {
     spec: ToolSpec,
     arguments: Arguments,
@@ -81,19 +79,18 @@ impl Tool {
     }
 }
 
-/// What a tool does, implemented by its arguments.
+/// The implementation of a built-in tool, defined on the type of its arguments.
 trait Work: JsonSchema + for<'de> Deserialize<'de> {
-    /// The tool's name.
+    /// The name that the model calls.
     const NAME: &'static str;
-    /// What it does, for the model.
+    /// The description that the model sees.
     const DESCRIPTION: &'static str;
 
-    /// Does it; an error is what the model is told.
+    /// Runs the tool. An error message is returned to the model.
     fn work(self, view: &View) -> Result<ToolOutput, String>;
 }
 
 impl StandardToolbox {
-    /// A toolbox without any job yet; views of jobs are made as they come.
     pub fn new() -> Self {
         let tools = vec![
             Tool::new::<ListFiles>(),
@@ -116,7 +113,7 @@ impl StandardToolbox {
         }
     }
 
-    /// The same toolbox, which also carries out the tools that bundles bring.
+    /// Enables bundle-defined tools.
     #[must_use]
     pub fn with_own(self, ports: OwnToolPorts) -> Self {
         Self {
@@ -125,7 +122,7 @@ impl StandardToolbox {
         }
     }
 
-    /// The same toolbox, whose jobs can have workspaces.
+    /// Enables workspaces.
     #[must_use]
     pub fn with_workspaces(self, programs: Arc<dyn WorkspacePrograms>) -> Self {
         Self {
@@ -149,11 +146,11 @@ impl Toolbox for StandardToolbox {
 
     fn run(&self, context: ToolContext, call: ToolCall) -> BoxFuture<'_, ToolOutput> {
         async move {
-            // Tools of the bundle come first: a job that began with one keeps it, even if the node has one of that name
-            // now.
+            // Bundle-defined tools take precedence, so a job that started with one still uses it if the node now has a
+            // built-in tool of that name.
             if let (Some(tool), Some(own)) = (context.own.tools.get(&call.tool), &self.own) {
                 let output = own.run(&context, tool, &call).await;
-                // Their names have no bound.
+                // Use one label for all of them, because their names have unlimited cardinality.
                 count("of_bundle", if output.ok { "ok" } else { "refused" });
                 return output;
             }
@@ -180,7 +177,7 @@ impl Toolbox for StandardToolbox {
             let work = Arc::clone(tool);
             let views = Arc::clone(&self.views);
             let ran = tokio::task::spawn_blocking(move || {
-                // `search` needs parsed documents, so it stays with the job's inputs.
+                // `search` needs parsed documents, so it always uses the job's inputs instead of the workspace.
                 let copy = context.workspace.filter(|_| call.tool != Search::NAME);
                 let view = views.of(&copy.map_or(context.sources, |copy| copy.sources()));
                 (work.work)(&view, &work.arguments, &call.args).unwrap_or_else(ToolOutput::failure)
@@ -238,7 +235,7 @@ pub struct PostArtifact {
     pub body: String,
 }
 
-/// How `post_artifact` is described to a model. The worker runs it, with the call as its idempotency key.
+/// Returns the spec of `post_artifact`. The worker agent runs the tool, with the call as its idempotency key.
 pub fn post_artifact_spec() -> ToolSpec {
     ToolSpec {
         name: POST_ARTIFACT.to_owned(),

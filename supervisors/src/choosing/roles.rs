@@ -1,4 +1,5 @@
-//! Finds the role for a node with `needs`: by hard gates, then by similarity, then by measured cost per success.
+//! Role selection for a plan node with `needs`: hard requirements first, then similarity, then measured cost per
+//! success.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use serde_json::Value;
 
 use super::{Chooser, TYPICAL_CALL, weigh};
 
-/// Returns what a node gives its role.
+/// Returns the kind of input that `node` passes to its role.
 fn input_of(plan: &Plan, node: &PlanNode) -> RoleInput {
     let is_given =
         |maker: &PlanNode| node.is_given(maker) && node.when.as_ref().is_none_or(|when| when.of != maker.id);
@@ -36,7 +37,7 @@ fn input_of(plan: &Plan, node: &PlanNode) -> RoleInput {
 }
 
 impl Chooser<'_> {
-    /// Returns the cards of the bundle's roles and of workers, which take any input.
+    /// Returns the cards of the bundle's roles and of the SDK workers' roles. The latter accept any kind of input.
     fn cards(&self, bundle: &Bundle, input: RoleInput) -> Vec<RoleCard> {
         let own = bundle
             .roles
@@ -60,7 +61,7 @@ impl Chooser<'_> {
         own.chain(workers).collect()
     }
 
-    /// Returns the role for a node. A worker's role is added to the bundle.
+    /// Chooses the role for `node`. If an SDK worker's role is chosen, it is added to the bundle.
     pub(super) async fn choose_role(
         &self,
         plan: &Plan,
@@ -131,7 +132,7 @@ impl Chooser<'_> {
         Ok((card.name.clone(), choice))
     }
 
-    /// Returns the first gate that a role does not pass.
+    /// Returns the first hard requirement that the role fails, if any.
     fn obstacle(&self, card: &RoleCard, node: &PlanNode, input: RoleInput, needs: &Needs) -> Option<String> {
         let spec = self.spec;
         let role = &*card.role;

@@ -1,4 +1,5 @@
-//! The options of `shape = "advised"`. Each is the bundle's plan of that name, or else is derived from its usual plans.
+//! Plan selection for `shape = "advised"`. Each option is the bundle's plan of that name, or else is derived from its
+//! default plans.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ const FAN_OUT: &str = "fan-out";
 const WIDTH: &str = "width";
 const DEBATE: &str = "debate";
 
-/// Returns the plan of an option, if the bundle has one or it can be derived.
+/// Returns the plan for an option, if the bundle has one or one can be derived.
 fn plan_of(option: &str, bundle: &Bundle) -> Option<Plan> {
     let named = |name: &str| bundle.plans.get(name).cloned();
     let single = || named(SINGLE).or_else(|| named(&bundle.usual_plan.one));
@@ -43,7 +44,7 @@ fn plan_of(option: &str, bundle: &Bundle) -> Option<Plan> {
             } else {
                 let select = match (role.has_verifier(), role.output == TEXT) {
                     (true, _) => Selector::Check,
-                    // Two texts are rarely equal.
+                    // Free-form texts are rarely equal, so a majority vote would not work.
                     (false, true) => Selector::Judge,
                     (false, false) => Selector::Majority,
                 };
@@ -54,7 +55,7 @@ fn plan_of(option: &str, bundle: &Bundle) -> Option<Plan> {
     })
 }
 
-/// An option with its estimate: tokens, their cost, and the cost that cards state.
+/// A shape option with its estimated tokens, the cost of those tokens, and the costs that its role cards declare.
 struct Estimated {
     job: Chosen,
     tokens: [f64; 2],
@@ -81,7 +82,7 @@ impl Chooser<'_> {
             let Some(mut plan) = plan_of(name, &job.bundle) else {
                 continue;
             };
-            // Attempts always run their checks, so a plan that skipped them would win unfairly.
+            // The attempts of a width always run their checks, so a plan that skipped them would win unfairly.
             for node in &mut plan.nodes {
                 let role = node.role.as_ref().and_then(|role| job.bundle.role(role));
                 Arc::make_mut(node).review |= role.is_some_and(|role| role.has_verifier());
@@ -126,7 +127,7 @@ impl Chooser<'_> {
         self.listed.map_or(0, |listed| listed.documents)
     }
 
-    /// Estimates an option, or says why its plan does not fit the job.
+    /// Estimates the cost of an option. Fails if its plan is invalid for this job.
     fn estimate(&self, job: Chosen, name: &str) -> Result<Estimated, UserError> {
         let roles = job.roles(self.roles)?;
         let plan = &job.bundle.plans[name];
@@ -168,7 +169,7 @@ impl Chooser<'_> {
         })
     }
 
-    /// Prices the measured tokens of an option at the mix of models that its estimate has.
+    /// Builds a candidate, pricing the option's measured tokens with the same mix of models as its estimate.
     fn candidate(&self, name: String, record: TrackRecord, option: &Estimated) -> Candidate {
         let model = self.spec.usual_model(None);
         let mix = if option.of_tokens > 0.0 {

@@ -1,8 +1,8 @@
-//! Keeps a conversation going when a content filter rejects its turns.
+//! Recovery from content filter rejections in a conversation.
 //!
-//! A rejected message is removed from later prompts. If the rejections go on, either each new message is at fault or something
-//! earlier is. So earlier turns are only hidden, more of them each time, until a turn passes. The next turn shows them again, and they
-//! stay hidden only if that one is rejected too.
+//! A rejected message is removed from later prompts. If rejections continue, the cause is either each new message or
+//! something earlier. Earlier turns are therefore only hidden, more of them each time, until a turn passes. The next
+//! turn shows them again, and they are hidden permanently only if that turn is rejected too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +13,19 @@ use serde::{Deserialize, Serialize};
 const REMOVED: &str = "[A message was removed here after the model's provider rejected a request.]";
 const HIDDEN: &str = "[A message is hidden here, because the model's provider may reject it.]";
 
-/// After this many rejections in a row, prompts lack the arguments of the rejected turns' calls; an answered turn; the notes, the texts
-/// of reminders and the summary.
+/// The numbers of consecutive rejections after which prompts omit, respectively: the call arguments of the rejected
+/// turns; answered turns; and the notes, reminder texts and summary.
 const HIDES_ARGUMENTS: usize = 2;
 const HIDES_TURNS: usize = 3;
 const HIDES_RECORDS: usize = 4;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FilterState {
-    /// The number of the latest turns that were rejected.
+    /// The number of consecutive rejected turns at the end of the history.
     rejections: usize,
-    /// The number of rejections before the latest turn, if that passed with something hidden.
+    /// The number of rejections before the latest turn, if that turn passed with something hidden.
     passed_after: Option<usize>,
-    /// The hashes of the notes and reminders that stay hidden. They belong to the user, so they stay stored.
+    /// Hashes of the notes and reminders that stay hidden. These belong to the user, so they are not deleted.
     #[serde(default)]
     suspects: BTreeSet<Digest>,
 }
@@ -35,7 +35,7 @@ impl FilterState {
         *self == Self::default()
     }
 
-    /// Leaves out of a job's context what is suspected. A summary replaces its turns, so none is hidden from it.
+    /// Hides suspect content in a job's context. No turns are hidden from a summary, because it replaces them.
     pub(super) fn apply(&self, context: &mut TurnContext, is_turn: bool) {
         let hides_all = is_turn && self.rejections >= HIDES_RECORDS;
         let is_suspect = |text: &str| hides_all || self.suspects.contains(&Digest::of(text.as_bytes()));
@@ -59,7 +59,7 @@ impl FilterState {
         self.passed_after = (rejections >= HIDES_ARGUMENTS).then_some(rejections);
     }
 
-    /// Records that the last turn of the history was rejected, which ran with the context `shown`.
+    /// Records that the last turn in the history was rejected. `shown` is the context that it ran with.
     pub(super) fn record_rejection(&mut self, context: &mut TurnContext, shown: Option<&TurnContext>) {
         if let Some(rejections) = self.passed_after.take() {
             leave_out(context, rejections, 2);
@@ -77,7 +77,7 @@ impl FilterState {
     }
 }
 
-/// Returns the reminders after a turn, with the texts that were hidden from it.
+/// Restores the reminder texts that were hidden from a turn in the reminders that it returned.
 pub(super) fn restore_reminders(
     mut after: BTreeMap<String, Reminder>,
     before: &TurnContext,
@@ -90,7 +90,7 @@ pub(super) fn restore_reminders(
     after
 }
 
-/// Whether a turn runs without some of the answered turns, notes or reminders.
+/// Whether any answered turns, notes or reminders are hidden in `context`.
 pub fn hides_turns(context: &TurnContext) -> bool {
     context.history.iter().any(|turn| turn.message == HIDDEN)
         || record_texts(context).any(|text| text == HIDDEN)
@@ -103,7 +103,7 @@ fn record_texts(context: &TurnContext) -> impl Iterator<Item = &String> {
         .chain(context.reminders.values().map(|reminder| &reminder.text))
 }
 
-/// Leaves out what this many rejections make suspect, which ends before the `kept` latest turns.
+/// Hides the content that is suspect after `rejections` rejections, except in the `kept` latest turns.
 fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize) {
     let answered = rejections
         .checked_sub(HIDES_TURNS)
@@ -125,7 +125,8 @@ fn leave_out(context: &mut TurnContext, rejections: usize, kept: usize) {
     }
 }
 
-/// The turn's calls stay, so that the agent repeats no write.
+/// Replaces a turn's message with `note` and clears its reply and results. Its calls stay, so that the agent does not
+/// repeat a write.
 fn replace(turn: &mut PastTurn, note: &str) {
     note.clone_into(&mut turn.message);
     "[Omitted]".clone_into(&mut turn.reply);

@@ -1,4 +1,5 @@
-//! A job's state with its budget: what the lead decides by, and makes again from the journal when it resumes.
+//! A job's state together with its budget ledger. The lead bases its decisions on this and rebuilds it from the journal
+//! on resume.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -20,37 +21,36 @@ use serde::{Deserialize, Serialize};
 
 use super::provider_retries::ProviderRetries;
 
-/// The fold of a job's journal, and the ledger that follows the same events.
+/// The state folded from a job's journal, with a budget ledger that tracks the same events.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BudgetedJob {
     state: JobState,
-    /// The budget.
     pub ledger: Ledger,
-    /// The steps per task that a person has allowed since the job's start.
+    /// The per-task step limit, if a top-up has raised it since the job started. Otherwise 0.
     #[serde(default)]
     raised_steps: u64,
-    /// Whether its latest pause was over a task's limit on steps.
+    /// Whether the latest pause was caused by a task's step limit.
     #[serde(default)]
     has_paused_over_steps: bool,
-    /// The number of its pauses at the time limit of a worker.
+    /// The number of pauses caused by a worker's time limit.
     #[serde(default)]
     pub(super) time_pauses: u32,
-    /// In a child job: the cost of the calls that its parent has made and paid for. They count only against the limits of their tasks.
+    /// In a child job, the cost of the calls that its parent made and paid for. These calls count only against their
+    /// tasks' limits.
     #[serde(default)]
     pub(super) relayed: Amount,
-    /// The tools of those calls.
+    /// The tools that the relayed calls used.
     #[serde(default)]
     pub(super) relayed_tools: BTreeSet<String>,
     /// The number of leads that have started since the last step or pause.
     #[serde(default)]
     pub(super) leads_without_step: u32,
-    /// Its latest pauses for an unavailable provider.
+    /// The backoff state of recent pauses caused by an unavailable provider.
     #[serde(default)]
     provider_retries: ProviderRetries,
-    /// The restarts of its tasks.
     #[serde(default)]
     pub(super) restarts: JobRestarts,
-    /// The tasks that were retried after a crash or failure, and have not started over since.
+    /// Tasks that were retried after a crash or failure and have not been reopened since.
     #[serde(default)]
     pub(super) retried: BTreeSet<TaskId>,
 }
@@ -64,7 +64,7 @@ impl Deref for BudgetedJob {
 }
 
 impl BudgetedJob {
-    /// Applies what an event means to a parent or a child. It needs the state from before the event.
+    /// Applies an event's effects on parent-child accounting. Must run before the event is applied to the job state.
     fn apply_to_tree(&mut self, event: &JobEvent) {
         if let JobEvent::ChildChanged { task_id, child } = event {
             let (holder, step_id) = child.reservation();
@@ -96,7 +96,6 @@ impl BudgetedJob {
         }));
     }
 
-    /// A job of which nothing is known yet.
     pub fn new(job_id: JobId) -> Self {
         Self {
             state: JobState::new(job_id),
@@ -113,7 +112,7 @@ impl BudgetedJob {
         }
     }
 
-    /// Takes one event in.
+    /// Applies one journal event to the state and the ledger.
     pub fn apply(&mut self, event: &JobEvent) {
         self.apply_to_tree(event);
         self.state.apply(event);
@@ -169,7 +168,8 @@ impl BudgetedJob {
         }
     }
 
-    /// Whether the job is sound: budgets hold and agree with what was spent, and the state agrees with itself.
+    /// Checks the invariants: budgets are respected, the ledger matches the journaled spending, and the state is
+    /// consistent.
     pub fn check(&self) -> Result<(), String> {
         self.ledger
             .check()
@@ -184,25 +184,26 @@ impl BudgetedJob {
         self.state.check()
     }
 
-    /// Returns the time at which a daemon retries the job, if it pauses now for an unavailable provider.
+    /// Returns when a daemon should retry the job if it pauses at `now` because a provider is unavailable.
     pub(super) fn provider_retry_at(&self, now: Timestamp) -> Option<Timestamp> {
         let is_of_daemon = self.spec.as_ref()?.submitter.is_some() && !self.job_id.is_child();
         let wait_ms = self.provider_retries.after_pause(self.spent).wait_ms()?;
         is_of_daemon.then_some(Timestamp(now.0.saturating_add(wait_ms)))
     }
 
-    /// Milliseconds of wall time that the budget still allows, if it is limited.
+    /// Returns the remaining wall time budget in milliseconds, or `None` if it is unlimited.
     pub fn wall_left_ms(&self) -> Option<u64> {
         self.ledger.left(Dimension::Wall)
     }
 
-    /// Returns the limit on the steps of each task.
+    /// Returns the per-task step limit.
     pub fn steps_per_task_max(&self) -> Option<u64> {
         let spec = self.state.spec.as_ref()?;
         Some(self.raised_steps.max(spec.work.steps_per_task_max.into()))
     }
 
-    /// Raises the job's limits. The one on steps raises that of its tasks too, if the job has none or the same, or has paused over theirs.
+    /// Raises the job's limits. A new step limit also raises the per-task step limit if the two were equal, the job had
+    /// no step limit, or it paused at the per-task limit.
     fn top_up(&mut self, limits: Limits) {
         let are_equal = self
             .spec
@@ -226,7 +227,8 @@ impl BudgetedJob {
         }
     }
 
-    /// Sets a task's limits: those of its node, counted from the start of its present work, less what its subtasks have cost.
+    /// Sets a task's limits to its plan node's budget, counted from the start of its current work, minus the cost of
+    /// its subtasks.
     fn open_account(&mut self, task_id: TaskId) {
         let Some((_, node)) = self.state.node_of(task_id) else {
             return;
@@ -260,7 +262,8 @@ impl BudgetedJob {
         self.ledger.open_task(task_id, limits);
     }
 
-    /// Charges the agent of an attempt. The task's account opens with it: a task that waits owns none.
+    /// Charges an attempt's agent to the budget. This also opens the task's account, because a task has none while it
+    /// is queued.
     fn charge_agent(&mut self, task_id: TaskId) {
         self.open_account(task_id);
         // The limit was checked before the event was written.
@@ -274,7 +277,7 @@ impl BudgetedJob {
     }
 }
 
-/// Returns whether a pause is due to an unavailable provider. The detail starts with the code of the provider's error.
+/// Whether a pause was caused by an unavailable provider. `detail` starts with the provider's error code.
 pub(super) fn is_outage(reason: ReasonCode, detail: &str) -> bool {
     reason == ReasonCode::ModelError && detail.starts_with(codes::MODEL_UNAVAILABLE.id)
 }

@@ -1,4 +1,5 @@
-//! A parent's link to one run of a child job: it reads the child's journal, and has the node's host keep the child as ordered.
+//! A parent's link to one run of a child job. It polls the child's journal and sends the parent's orders to the node
+//! that hosts the child.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,22 +16,22 @@ use tracing::debug;
 use super::budgeted_job::BudgetedJob;
 use super::machine::{ChildOrder, ChildReport, LeadInput};
 
-/// The shortest and the longest wait between two reads of the journal. It grows with the child's silence.
+/// The limits of the journal polling interval, which grows while the child is inactive.
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_millis(500);
 
-/// The silence after which the host checks that the child has a lead.
+/// The period of inactivity after which the order is resent, so that the host checks that the child has a lead.
 const CHECK_AFTER: Duration = Duration::from_secs(2);
 
-/// The number of errors without a new frame after which the parent gives up.
+/// The parent gives up after this many errors without a new frame.
 const FAILURES_MAX: u32 = 20;
 
 const PAGE_FRAMES: usize = 512;
 
-/// Applies an order on the node that owns its child, or on any that can run it. Returns that node's name.
+/// Applies an order on the node that owns the child job, or on any node that can run it. Returns that node's name.
 pub type ChildHost = Arc<dyn Fn(ChildOrder) -> BoxFuture<'static, Result<String, UserError>> + Send + Sync>;
 
-/// One link.
+/// Follows one run of a child job on behalf of its parent.
 pub(crate) struct ChildLink<'a> {
     store: &'a dyn Store,
     host: Option<&'a ChildHost>,
@@ -57,7 +58,7 @@ impl<'a> ChildLink<'a> {
         }
     }
 
-    /// Reports the child's progress, and returns the input with which the run ends.
+    /// Reports the child's progress through `progress` until the run ends, then returns the final report.
     pub(crate) async fn follow(
         mut self,
         clock: &dyn Clock,
@@ -103,7 +104,7 @@ impl<'a> ChildLink<'a> {
                 }
                 continue;
             }
-            // The next order or the timeout, whichever comes first.
+            // Wait for the next order or the polling interval, whichever comes first.
             let _ = timeout(
                 (since(changed_at) / 16).clamp(POLL_MIN, POLL_MAX),
                 self.orders.changed(),
@@ -141,7 +142,8 @@ impl<'a> ChildLink<'a> {
         }
     }
 
-    /// Waits before a retry, or returns the problem. A change of owner or an outage passes, however long it takes.
+    /// Sleeps before a retry, or returns the error after too many failures. Ownership changes and outages are retried
+    /// indefinitely.
     async fn tolerate(&mut self, problem: UserError) -> Result<(), UserError> {
         debug!(job_id = %self.child.job_id, %problem, "cannot reach a child job; retrying");
         let passing = [

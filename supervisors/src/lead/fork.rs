@@ -1,4 +1,5 @@
-//! Reads the journal of a fork's parent, and turns it into what the fork's lead, agents and recalls are served.
+//! Loads the journal of a fork's parent and derives the recorded data that is served to the fork's lead, agents and
+//! recalls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,21 +22,22 @@ use futures::future::BoxFuture;
 
 use super::machine::Inheritance;
 
-/// Frames that are read at once.
+/// The number of frames read per query.
 const PAGE_FRAMES: usize = 512;
 
-/// A job with all its steps and receipts.
+/// A fork's parent job, with all its steps and receipts.
 pub(crate) struct Parent {
     pub(crate) job: JobState,
     receipts: BTreeMap<ReceiptId, Receipt>,
-    /// The ids of its tasks in the fork.
+    /// Maps the parent's task IDs to the fork's.
     tasks: BTreeMap<TaskId, TaskId>,
-    /// Its tasks that run live in any case.
+    /// The parent's tasks that always run live in the fork.
     live: BTreeSet<TaskId>,
 }
 
 impl Parent {
-    /// Reads a job for a fork that runs live from `at`. A job that is gone has no specification.
+    /// Loads `job_id` for a fork that runs live from the task `at`. If the job no longer exists, the result has no
+    /// spec.
     pub(crate) async fn read(
         store: &dyn Store,
         job_id: JobId,
@@ -70,7 +72,7 @@ impl Parent {
         }
         let mut live = at.map(|at| dependents(&job, at)).unwrap_or_default();
         if job.table().is_some() && !job.has_batches() {
-            // The record of such a row starts with its failure.
+            // These rows run live, because their recorded steps start with a failed run.
             live.extend(
                 job.tasks
                     .iter()
@@ -86,7 +88,7 @@ impl Parent {
         })
     }
 
-    /// Returns the tasks that are served, each with its id in the parent and in the fork.
+    /// Returns the (parent, fork) IDs of the tasks that are served from the parent's record.
     fn served(&self) -> impl Iterator<Item = (TaskId, TaskId)> {
         let pairs = self.tasks.iter().map(|(theirs, own)| (*theirs, *own));
         pairs.filter(|(theirs, _)| !self.live.contains(theirs))
@@ -96,7 +98,8 @@ impl Parent {
         Inheritance::new(&self.job, &self.tasks, &self.live, is_draft)
     }
 
-    /// Adds the writes of the live forks of `parent` to the inheritance of one of them, or of the parent itself.
+    /// Adds the writes of `parent`'s live (non-draft) forks to the inheritance of `own`, which is one of those forks or
+    /// the parent itself.
     pub(crate) async fn add_live_forks(
         store: &dyn Store,
         parent: JobId,
@@ -112,7 +115,7 @@ impl Parent {
         Ok(())
     }
 
-    /// Reads the arguments of inherited calls, so that a job finds them by its own tools.
+    /// Loads the arguments of inherited calls, so that the job can match the calls using its own tool definitions.
     pub(crate) async fn identify_calls(
         store: &dyn Store,
         roles: &Roles,
@@ -130,7 +133,8 @@ impl Parent {
         Ok(())
     }
 
-    /// `roles` are the parent's and the fork's.
+    /// Builds the recording that serves the parent's steps to the fork. `roles` holds the parent's roles, then the
+    /// fork's.
     pub(crate) fn recording(&self, store: Arc<dyn Store>, fork: &JobState, roles: [&Roles; 2]) -> Recording {
         let address =
             |roles: &Roles, name: &str| Some(roles.bundle().tools.get(name)?.address(name, roles.files()));
@@ -185,7 +189,7 @@ fn receipts_of(task_id: TaskId) -> impl Iterator<Item = ReceiptId> {
         .chain(others)
 }
 
-/// Returns a task with its subtasks, its attempts, and the tasks of every node that depends on it.
+/// Returns the task `at` with its subtasks, its attempts, and the tasks of every plan node that depends on it.
 fn dependents(job: &JobState, at: TaskId) -> BTreeSet<TaskId> {
     let Some((plan, (_, own))) = job.plan.as_ref().zip(job.node_of(at)) else {
         return job.tasks.iter().map(|(task_id, _)| *task_id).collect();
@@ -213,7 +217,7 @@ fn dependents(job: &JobState, at: TaskId) -> BTreeSet<TaskId> {
     }
 }
 
-/// Shows the agents of a fork what the parent's were shown. Other tasks are shown what is known now.
+/// Serves a fork's agents the receipts that the parent's agents got. Tasks that run live use the current knowledge.
 pub(crate) struct RecordedKnowledge {
     cut: Cut,
     tasks: BTreeSet<TaskId>,
@@ -250,7 +254,7 @@ impl Knowledge for RecordedKnowledge {
     }
 }
 
-/// Returns a receipt for the fork, without the model or the strategies that it does not have.
+/// Adapts a parent's receipt to the fork, dropping any model or strategy that the fork does not offer.
 fn adapted(mut receipt: Receipt, ask: &RecallRequest) -> Receipt {
     receipt.receipt_id = ask.receipt_id;
     receipt.job_id = ask.job_id;
@@ -263,7 +267,7 @@ fn adapted(mut receipt: Receipt, ask: &RecallRequest) -> Receipt {
     if receipt.model.as_ref().is_some_and(|model| !is_listed(model)) {
         receipt.model = None;
         receipt.weighed = Vec::new();
-        // The choice of the model comes first.
+        // The first exposure is the model choice.
         receipt.exposures.drain(..receipt.exposures.len().min(1));
     }
     receipt.exposures.retain(|exposure| match &exposure.body {

@@ -1,4 +1,4 @@
-//! A job's journal, as its lead writes and reads it.
+//! Journal reads and writes for the lead.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use futures::future::BoxFuture;
 
 use super::budgeted_job::BudgetedJob;
 
-/// How often a frame is handed to a store whose queue is full.
+/// Maximum number of attempts to enqueue a frame while the store's queue is full.
 const TRIES_MAX: u32 = 200;
 
-/// Wait before the next try.
+/// The delay between attempts.
 const WAIT: Duration = Duration::from_millis(50);
 
-/// Appends, and waits while the store's queue is full.
+/// Appends a frame and waits until it is durable, retrying while the store's queue is full.
 pub(crate) async fn append_patiently(store: &dyn Store, append: Append) -> Result<(), StoreError> {
     enqueue_patiently(store, append).await?.await
 }
 
-/// Hands a frame to the store, and waits while its queue is full: the lead has nothing better to do.
+/// Enqueues a frame, retrying while the store's queue is full. The lead cannot make progress without it anyway.
 pub(crate) async fn enqueue_patiently(store: &dyn Store, append: Append) -> Result<Durable, StoreError> {
     patiently(|| store.enqueue(append.clone())).await
 }
@@ -37,7 +37,7 @@ async fn patiently<'a, T>(
     enqueue().await
 }
 
-/// The fold of a job's journal, from its snapshot on where there is one that can be read.
+/// Rebuilds a job's state from its journal, starting from its snapshot if there is a readable one.
 pub(crate) async fn fold(store: &dyn Store, job_id: JobId) -> Result<BudgetedJob, StoreError> {
     const FRAMES_AT_ONCE: usize = 512;
     let snapshot = store.snapshot(job_id).await?;

@@ -1,12 +1,17 @@
-//! The lead as a pure machine: it owns the job's journal and decides what happens next.
+//! The lead's pure state machine, which owns the job's journal and decides what happens next.
 //!
-//! Inputs are what children and store report; outputs are what the shell must do. Whatever must not be seen before
-//! an event is durable is held back until the append that carries it has been acknowledged; what only reads waits for
-//! nothing. The next frame is handed out while the last one is written; what happens while both are under way goes into
-//! the one after them together, so that a thousand results cost a few syncs.
+//! Inputs are reports from child actors and the store. Outputs are actions for the shell to perform. An action that
+//! must not be visible before an event is durable is deferred until that event's append is acknowledged, while
+//! read-only actions are issued at once. The next frame is submitted while the previous one is being written. Events
+//! that occur while both are in flight are batched into the following frame, so a thousand results cost only a few
+//! syncs.
 //!
-//! Invariants: at most [`FRAMES_AHEAD_MAX`] appends under way, in their order; nothing held leaves before its frame is
-//! durable; a task ends once; a step is recorded once; a late report of an attempt that is gone changes nothing.
+//! Invariants:
+//!
+//! - At most [`FRAMES_AHEAD_MAX`] appends are in flight, in order.
+//! - No deferred action is issued before its frame is durable.
+//! - A task ends once, and a step is recorded once.
+//! - A late report from an attempt that has ended changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -126,31 +131,31 @@ pub use questions::PersonAnswer;
 pub use reading::{Answers, Compared, Found, QuestionDraft, Reading, Subject};
 pub use turn_history::TurnWrites;
 
-/// Appends that may be under way at once: one that is synced, and one that the store finds when it is done.
+/// Maximum number of appends in flight: one being synced, and one queued so that the store can start on it immediately.
 pub const FRAMES_AHEAD_MAX: usize = 2;
 
-/// The lead's machine.
+/// The lead's state machine for one job.
 #[derive(Debug, Clone)]
 pub struct Lead<B = NoBugs> {
     record: Record,
-    /// Who can work on the job's tasks.
+    /// The roles that can run the job's tasks.
     roles: Arc<Roles>,
-    /// What tools there are.
+    /// The tools available to agents.
     tools: Arc<[ToolSpec]>,
     prices: Prices,
-    /// The job's policy.
+    /// The job's tool call policy.
     rules: Arc<dyn Rules>,
-    /// The time for which the timer of approvals and waiting calls is set.
+    /// The time at which the expiry timer for approvals and waiting calls fires, if it is armed.
     expiry_timer: Option<Timestamp>,
     /// The earliest deadline of a waiting call.
     waits_due: Option<Timestamp>,
-    /// Cancelled tasks whose model calls may still end.
+    /// Cancelled tasks whose in-flight model calls are allowed to finish.
     leftovers: BTreeSet<TaskId>,
-    /// The events that follow the submission if the job is new.
+    /// The events to journal right after `JobSubmitted` if the job is new.
     opening: Vec<JobEvent>,
-    /// The job as workers of other models than its own see it.
+    /// Cached copies of the job's spec, one for each other model that workers are routed to.
     routed: BTreeMap<ModelName, Arc<JobSpec>>,
-    /// The body of the node's output that a tool has changed last.
+    /// The content of the plan node output that a tool changed most recently.
     newest_body: Option<Blob>,
     planning: PlanningState,
     inputs: InputState,
@@ -159,41 +164,42 @@ pub struct Lead<B = NoBugs> {
     learning: LearningState,
     children: ChildLinks,
     supervisors: supervision::Supervisors,
-    /// In a child job: since when all its agents wait for the parent.
+    /// In a child job, the time since which all agents have been waiting for the parent.
     idle_since: Option<Timestamp>,
-    /// What is under way.
+    /// The phase of each active task.
     phases: Phases,
-    /// Agents that wait for budget, in the order in which they asked.
+    /// Reservations that are waiting for budget, in request order.
     deferred: VecDeque<(AgentKey, Reservation)>,
-    /// Tasks of which earlier work was looked for, with the key under which their own is kept.
+    /// Tasks whose memo lookup has finished, each with the key under which its own result will be stored.
     looked_up: BTreeMap<TaskId, Option<Digest>>,
-    /// Nodes that this lead has begun, by their position.
+    /// The phase of each plan node that this lead has started, by index.
     nodes: BTreeMap<usize, NodePhase>,
-    /// Whose artifacts tasks propose to change.
+    /// The owners of the artifacts that tasks propose to change.
     owners: Owners,
-    /// How often each task was begun anew in this run because its ground had changed.
+    /// The number of times each task was reopened in this run because its inputs changed.
     reworked: BTreeMap<TaskId, u32>,
-    /// Whether agents were asked to stop: none is started any more.
+    /// Whether the agents were asked to stop. No more are started afterwards.
     stopping: bool,
-    /// Whether work was handed in since the job began to close.
+    /// Whether any work was submitted since the job started closing.
     gets_on: bool,
-    /// The tasks of rows that their provider has failed, each with the number of rows that it had answered by then.
+    /// Row tasks that failed because of their provider, each with the number of rows that the provider had answered at
+    /// that time.
     unanswered_rows: BTreeMap<TaskId, usize>,
-    /// Whether the job starts no more writes, because it is about to be cancelled.
+    /// Whether the job is about to be cancelled, and therefore starts no more writes.
     is_interrupted: bool,
     state: LeadState,
     bugs: B,
 }
 
 impl Lead {
-    /// A lead over what the journal holds; `seq` is the number of its last frame.
+    /// Creates a lead from the state folded from a journal. `seq` is the sequence number of the journal's last frame.
     pub fn new(job: BudgetedJob, seq: u64, roles: Arc<Roles>) -> Self {
         Self::with_bugs(job, seq, roles, NoBugs)
     }
 }
 
 impl<B: Bugs> Lead<B> {
-    /// [`Lead::new`] with bugs planted.
+    /// Like [`Lead::new`], but with mutants enabled.
     pub fn with_bugs(job: BudgetedJob, seq: u64, roles: Arc<Roles>, bugs: B) -> Self {
         Self {
             planning: PlanningState {
@@ -233,7 +239,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// The same lead where agents may use these tools, and models cost this much.
+    /// Sets the tools that agents may use, and the model prices.
     #[must_use]
     pub fn with_tools(mut self, tools: Arc<[ToolSpec]>, prices: Prices) -> Self {
         self.tools = tools;
@@ -241,55 +247,55 @@ impl<B: Bugs> Lead<B> {
         self
     }
 
-    /// The same lead under this policy.
+    /// Sets the tool call policy.
     #[must_use]
     pub fn with_rules(mut self, rules: Arc<dyn Rules>) -> Self {
         self.rules = rules;
         self
     }
 
-    /// The same lead for a job that was submitted with these choices and this provenance.
+    /// Sets the events that record a new job's submission choices and provenance.
     #[must_use]
     pub fn with_opening(mut self, events: Vec<JobEvent>) -> Self {
         self.opening = events;
         self
     }
 
-    /// The same lead for a fork.
+    /// Sets the state that a fork inherits from its parent.
     #[must_use]
     pub fn with_inheritance(mut self, inheritance: Arc<Inheritance>) -> Self {
         self.record.inheritance = inheritance;
         self
     }
 
-    /// Replaces the inheritance of a lead that has not started any task.
+    /// Replaces the inheritance. The lead must not have started any task yet.
     pub(crate) fn inherit(&mut self, inheritance: Arc<Inheritance>) {
         self.record.inheritance = inheritance;
     }
 
-    /// Whether a task may reuse the work of earlier jobs, and offer its own to later ones. A shadow is to be measured and stay
-    /// unseen, and a fork is served by its parent alone.
+    /// Whether a task may reuse the work of earlier jobs and offer its own to later ones. A shadow never may, because
+    /// it must be measured and stay hidden. A fork's task may only if the parent's task was reused.
     pub fn shares_work(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         !job.job_id.is_shadow() && (job.fork().is_none() || self.record.inheritance.was_reused(task_id))
     }
 
-    /// The job as far as it is decided; what is not yet durable is included.
+    /// Returns the job's current state, including events that are not durable yet.
     pub const fn job(&self) -> &BudgetedJob {
         &self.record.job
     }
 
-    /// Number of the last frame that was handed out.
+    /// Returns the sequence number of the last frame submitted to the store.
     pub const fn seq(&self) -> u64 {
         self.record.seq
     }
 
-    /// How many documents the job may read, as far as they have been listed in this run.
+    /// Returns the number of input documents, or 0 if they have not been listed in this run.
     pub fn documents(&self) -> usize {
         self.inputs.document_count.unwrap_or_default()
     }
 
-    /// How the plan and its tasks stand.
+    /// Returns a read-only view of the plan's progress.
     fn standing(&self) -> Standing<'_> {
         Standing {
             job: &self.record.job,
@@ -298,7 +304,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// What agents are given to work with.
+    /// Returns the view from which agents' inputs are built.
     fn material(&self) -> Material<'_> {
         Material {
             standing: self.standing(),
@@ -313,7 +319,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// What is left of the shares of subplans.
+    /// Returns a view of the subplans' remaining budgets.
     const fn shares(&self) -> Shares<'_> {
         Shares {
             job: &self.record.job,
@@ -322,7 +328,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Nodes that no agent works on.
+    /// Returns the handler for plan nodes that need no agent.
     fn agentless(&mut self) -> AgentlessNodes<'_> {
         AgentlessNodes {
             record: &mut self.record,
@@ -331,7 +337,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Work that is begun anew.
+    /// Returns the handler that invalidates and reopens work.
     fn reopening(&mut self) -> Reopening<'_> {
         Reopening {
             record: &mut self.record,
@@ -341,7 +347,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Tasks that larger models take over.
+    /// Returns the handler that escalates tasks to larger models.
     fn ladder(&mut self) -> Ladder<'_> {
         Ladder {
             record: &mut self.record,
@@ -350,7 +356,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Subplans that are worked on once more.
+    /// Returns the handler that repeats subplans.
     fn rounds(&mut self) -> Rounds<'_> {
         Rounds {
             record: &mut self.record,
@@ -360,27 +366,27 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether everything decided is durable.
+    /// Whether all emitted events are durable.
     pub fn is_settled(&self) -> bool {
         self.record.outbox.in_flight.is_empty() && self.record.outbox.events.is_empty()
     }
 
-    /// Whether events wait for the next frame, or else for [`LeadInput::Flush`].
+    /// Whether any events are buffered until the next frame or [`LeadInput::Flush`].
     pub const fn has_buffered_events(&self) -> bool {
         self.record.outbox.buffered > 0
     }
 
-    /// Whether agents wait for what steps of others leave of the budget.
+    /// Whether any agent is waiting for other steps to release budget.
     pub fn waits_for_budget(&self) -> bool {
         !self.deferred.is_empty()
     }
 
-    /// Whether the job has ended or paused, durably.
+    /// Whether the job has ended or paused, and that fact is durable.
     pub fn has_ended(&self) -> bool {
         self.state == LeadState::Ended && self.is_settled()
     }
 
-    /// Takes one input; appends what is to do to `out`.
+    /// Handles one input and appends the resulting actions to `out`.
     pub fn step(&mut self, cx: Cx, input: LeadInput, out: &mut Vec<LeadStep>) {
         self.record.now = cx.now;
         self.record.level = cx.level;
@@ -410,7 +416,7 @@ impl<B: Bugs> Lead<B> {
             LeadInput::ExpiryDue => self.expiry_timer = None,
             LeadInput::WallOver => self.on_wall_over(),
             LeadInput::Flush => self.record.outbox.buffered = 0,
-            // A lead that is about to end takes nothing in: the job would not go on with it.
+            // A lead that is about to end ignores requests, because the job would not act on them.
             LeadInput::Request(_) if self.state != LeadState::Working => {}
             LeadInput::Request(request) => self.on_request(cx, request),
             LeadInput::Cancel => self.close(Closing::Cancel),
@@ -424,7 +430,7 @@ impl<B: Bugs> Lead<B> {
         self.go_on(cx, out);
     }
 
-    /// Whether the machine is sound.
+    /// Checks the machine's invariants.
     pub fn check(&self) -> Result<(), String> {
         self.record.job.check()
     }
@@ -459,7 +465,7 @@ impl<B: Bugs> Lead<B> {
         self.record.book_lost(None);
         self.release_cancelled();
         if self.record.job.job_id.is_child() {
-            // They may be from a larger grant.
+            // The open reservations may come from an earlier, larger grant.
             self.record.release_steps();
         }
         if let Some(limits) = topup {
@@ -470,7 +476,8 @@ impl<B: Bugs> Lead<B> {
             self.withdraw_patch();
         }
         match (request, ended) {
-            // Before work is begun anew that the question is about. One that an earlier lead has taken in changes nothing.
+            // Apply the answer before the work that the question is about is reopened. An answer that an earlier lead
+            // already applied changes nothing.
             (Some(JobRequest::Answer(answer)), _) => drop(questions::on_answer(&mut self.record, answer)),
             (Some(JobRequest::RetryRows { model, retries }), _)
                 if retries == self.record.job.rows.retries =>
@@ -484,7 +491,8 @@ impl<B: Bugs> Lead<B> {
             }
             _ => {}
         }
-        // The journal is all that this one knows, so it need not wait for a frame; agents that start soon ask it.
+        // This blackboard holds only what is already journaled, so it need not wait for a frame. Agents that start soon
+        // will query it.
         let blackboard = self.blackboard();
         self.record.at_once(blackboard);
         if let Some(left_ms) = self.record.job.wall_left_ms() {
@@ -495,7 +503,7 @@ impl<B: Bugs> Lead<B> {
         self.pause_crashing_child();
     }
 
-    /// Does what a person asks, and replies once that is durable.
+    /// Handles a person's request, and replies once its effects are durable.
     fn on_request(&mut self, cx: Cx, request: JobRequest) {
         let outcome = match request {
             JobRequest::Answer(answer) => questions::on_answer(&mut self.record, answer),
@@ -533,7 +541,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// The start of a blackboard with all that is recorded by now.
+    /// Returns the action that starts a blackboard with all artifact versions recorded so far.
     fn blackboard(&self) -> LeadStep {
         let tasks = self.record.job.tasks.values();
         let mut versions: Vec<_> = tasks.flat_map(|task| task.versions.iter().cloned()).collect();
@@ -577,7 +585,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Starts what can start, closes what can close, and hands out the next frame.
+    /// Starts ready tasks, finishes the job if possible, and submits the next frame.
     fn go_on(&mut self, cx: Cx, out: &mut Vec<LeadStep>) {
         self.go_on_after_outage();
         if self.state == LeadState::Working {
@@ -590,7 +598,7 @@ impl<B: Bugs> Lead<B> {
         }
         match self.state {
             LeadState::Working => {
-                // A task that fails to start may end the wait of another.
+                // A task that fails to start may end another task's wait.
                 loop {
                     self.settle_waits();
                     self.start_ready();

@@ -1,34 +1,35 @@
-//! The backoff of a job that pauses because its provider is unavailable. It follows from the journal, so it survives restarts
-//! and failovers.
+//! Retry backoff for a job that pauses because its provider is unavailable. It is derived from the journal, so it
+//! survives restarts and failovers.
 
 use anthill_contracts::job::budget::Amount;
 use serde::{Deserialize, Serialize};
 
-/// The wait after the first pause, in milliseconds. It doubles with each further one.
+/// The delay after the first pause. It doubles with each further pause.
 const FIRST_WAIT_MS: u64 = 2_000;
 
-/// The longest wait, in milliseconds.
+/// Maximum delay between retries.
 const WAIT_MS_MAX: u64 = 5 * 60_000;
 
-/// Maximum number of retries in a row, which limits the growth of the journal.
+/// Maximum number of consecutive retries, which limits the growth of the journal.
 const RETRIES_MAX: u32 = 100;
 
-/// Maximum number of retries in a row that were charged for failed requests.
+/// Maximum number of consecutive retries that were charged for failed requests.
 const PAID_RETRIES_MAX: u32 = 2;
 
-/// The pauses for an outage since the job's last step.
+/// Counts the pauses for a provider outage since the job's last step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProviderRetries {
     pauses: u32,
     /// The number of retries that used tokens.
     paid: u32,
-    /// The job's steps and tokens at the latest of these pauses.
+    /// The job's total steps and tokens at the latest such pause.
     steps: u64,
     tokens: u64,
 }
 
 impl ProviderRetries {
-    /// Counts a pause of a job that has spent this much. A failed request uses no step.
+    /// Returns the state after another pause, given the job's total spending. A failed request does not count as a
+    /// step.
     pub(super) fn after_pause(self, spent: Amount) -> Self {
         let tokens = spent.tokens_in.saturating_add(spent.tokens_out);
         let first = Self {
@@ -47,7 +48,8 @@ impl ProviderRetries {
         }
     }
 
-    /// Returns the wait before the next retry; `None` before the first pause, and if a person has to resume the job.
+    /// Returns the delay before the next retry. Returns `None` before the first pause, and if a person must resume the
+    /// job.
     pub(super) fn wait_ms(self) -> Option<u64> {
         let doublings = self.pauses.checked_sub(1)?;
         let wait_ms = FIRST_WAIT_MS.saturating_mul(2_u64.saturating_pow(doublings));

@@ -1,8 +1,8 @@
-//! The lead's actor: performs what the machine decides, and mails every result back.
+//! The lead's actor shell, which performs the state machine's actions and feeds the results back as messages.
 //!
-//! Nothing waits in the handler. Store, sources, planner and timers run in tasks that the actor owns; they are
-//! aborted with it. A failed append ends the lead at once: what the store did with it is unknown, so nothing more is
-//! decided on it, and the next lead reads back what stands.
+//! The message handler does not block on I/O. Store access, input reading, planning and timers run in tasks that the
+//! actor owns and that are aborted with it. A failed append stops the lead immediately. Its effect on the store is
+//! unknown, so no further decision is based on it, and the next lead reads back whatever was stored.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -84,13 +84,14 @@ mod registry;
 mod rows;
 mod slot;
 
-/// Most reports that may wait: each agent has one under way, and each attempt a last word.
+/// Maximum number of queued agent reports. Each agent has one in flight, and each attempt has a final report.
 const REPORTS_MAX: usize = 65_536;
 
-/// Longest wait of an event that needs no frame of its own; after it, watchers and traces see that a slow read has begun.
+/// Maximum time for which an event stays buffered without a frame. After it, watchers and traces see that a slow read
+/// has started.
 const FLUSH_MS: u64 = 100;
 
-/// What every lead of a node needs.
+/// The node-wide dependencies of every lead.
 #[derive(Clone)]
 pub(crate) struct LeadServices {
     pub(crate) node_id: NodeId,
@@ -99,12 +100,12 @@ pub(crate) struct LeadServices {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) ports: NodePorts,
     pub(crate) child_host: Arc<OnceLock<ChildHost>>,
-    /// The conversations, once the node has them.
+    /// The conversation service, once the node has one.
     pub(crate) turn_host: Arc<OnceLock<Weak<dyn TurnHost>>>,
     pub(crate) turn_writes: watch::Sender<Option<turns::TurnWritesSource>>,
 }
 
-/// What agents need beside the job's own sources.
+/// The node-wide dependencies of agents.
 #[derive(Clone)]
 pub(crate) struct NodePorts {
     pub(crate) natives: Arc<Natives>,
@@ -119,7 +120,7 @@ pub(crate) struct NodePorts {
     pub(crate) toolbox: Arc<dyn Toolbox>,
 }
 
-/// The sources of a job that has none.
+/// The input sources of a job without inputs.
 pub(crate) struct NoSources;
 
 impl Sources for NoSources {
@@ -146,52 +147,52 @@ impl Sources for NoSources {
     }
 }
 
-/// One job to lead.
+/// The arguments for one run of a job.
 #[derive(Clone)]
 pub(crate) struct LeadArguments {
     pub(crate) job_id: JobId,
-    /// The spec of a new job; the journal's is taken where there is one.
+    /// The spec of a new job. A journaled spec takes precedence.
     pub(crate) spec: Option<Arc<JobSpec>>,
-    /// The body of a new job's bundle.
+    /// The blobs of a new job's bundle.
     pub(crate) bundle: Vec<Blob>,
-    /// The choices and the provenance of a new job.
+    /// The events that record a new job's submission choices and provenance.
     pub(crate) opening: Vec<JobEvent>,
     pub(crate) topup: Option<Limits>,
-    /// Work that a person calls wrong.
+    /// Work that a person has rejected.
     pub(crate) invalid: Option<Invalidation>,
-    /// The answer to a question, or the request for compensation, that this run starts with.
+    /// A request to apply at the start of this run: an answer, a retry of rows, or a compensation.
     pub(crate) request: Option<JobRequest>,
     pub(crate) sources: SourcesRef,
     pub(crate) services: LeadServices,
     pub(crate) job_progress: JobProgress,
-    /// Through which the lead that lives is reached.
+    /// The handle through which the node reaches the current lead.
     pub(crate) slot: Arc<LeadSlot>,
-    /// The way to the job's blackboard, which this lead opens.
+    /// The handle to the job's blackboard, which this lead starts.
     pub(crate) blackboard: BlackboardHandle,
 }
 
-/// The protocol.
+/// A message to the lead's actor.
 pub(crate) enum LeadMessage {
-    /// Something that the machine must know.
+    /// An input for the state machine.
     Happened { input: Box<LeadInput> },
-    /// Asks for its part of the live tree.
+    /// Requests the lead's part of the live supervision tree.
     Inspect { reply: RpcReplyPort<LeadView> },
-    /// Kills the agent of a task.
+    /// Kills a task's agent.
     CrashAgent {
         task_id: TaskId,
         cause: String,
         reply: RpcReplyPort<bool>,
     },
-    /// Own mail: an append has ended.
+    /// Internal message: an append has completed or failed.
     Appended {
         seq: u64,
         outcome: Result<(), StoreError>,
     },
-    /// Own mail: an agent is gone; its reports, if any, came before.
+    /// Internal message: an agent has ended. All its reports were delivered before this.
     AgentEnded { actor: ActorId, detail: String },
-    /// Own mail: the lead itself cannot go on.
+    /// Internal message: the lead cannot continue.
     Broken { problem: Box<UserError> },
-    /// The rows of its table are loaded, with the writes of other jobs for them if they have keys.
+    /// The table's rows are loaded, together with other jobs' writes for them if the table has a key.
     RowsLoaded {
         listed: Box<Listed>,
         writes: Option<Arc<Inheritance>>,
@@ -207,15 +208,15 @@ pub(crate) struct LeadShell {
     reports: Mailbox<LeadMessage>,
     machine: Lead,
     ports: AgentPorts,
-    /// The living blackboard, or the one that has just ended.
+    /// The running blackboard, or the one that has just ended.
     blackboard: Option<ActorCell>,
     registry: AgentRegistry<AgentHandle>,
     branches: Branches,
-    /// The causes of the crashes of agents that were asked for.
+    /// The causes of the agent crashes that were injected on request.
     asked_crashes: BTreeMap<ActorId, String>,
     corrections: corrections::Corrections,
     children: children::OrderSenders,
-    /// Whether agents wait for budget; see [`Origin::awaited`].
+    /// Whether any agent is waiting for budget. See [`Origin::awaited`].
     budget_waits: watch::Sender<bool>,
     epoch: u64,
     span: Span,
@@ -231,7 +232,7 @@ pub(crate) struct LeadShell {
 
 impl Actor for LeadActor {
     type Msg = Mail<LeadMessage>;
-    /// `None` if the job passed to another node before this lead could start.
+    /// `None` if the job moved to another node before this lead could start.
     type State = Option<LeadShell>;
     type Arguments = LeadArguments;
 
@@ -248,7 +249,7 @@ impl Actor for LeadActor {
             Err(error) => error,
         };
         let is_lost = error.downcast_ref().is_some_and(StoreError::is_ownership_lost);
-        // A lead that follows another is started again, and the run goes on.
+        // If this lead replaces a crashed one, its supervisor retries the start, so the run has not ended.
         if is_lost || !slot.was_occupied() {
             job_progress.ended(not_opened(error.as_ref()));
         }
@@ -311,7 +312,8 @@ impl Actor for LeadActor {
             counts::blackboard_restarted(shell.arguments.job_id, &cause);
             return Ok(myself.send_message(Mail::own(happened(LeadInput::BlackboardEnded)))?);
         }
-        // Supervision events overtake messages. Queued behind them, this one cannot overtake the last report.
+        // Supervision events overtake messages. Requeue this one as a message, so that it cannot overtake the agent's
+        // last report.
         Ok(myself.send_message(Mail::own(LeadMessage::AgentEnded { actor, detail }))?)
     }
 
@@ -328,7 +330,7 @@ impl Actor for LeadActor {
 }
 
 impl LeadShell {
-    /// Takes the lease, folds the journal and begins.
+    /// Takes the job's lease, folds its journal and starts the machine.
     async fn open(
         myself: ActorRef<Mail<LeadMessage>>,
         mut arguments: LeadArguments,
@@ -365,7 +367,7 @@ impl LeadShell {
         let random = u64::from_le_bytes(std::array::from_fn(|index| {
             services.node_id.as_bytes()[8 + index]
         }));
-        // A job that has ended goes on where a person invalidates work or asks for compensation.
+        // A finished job resumes only if a person invalidates work or requests compensation.
         let compensates = matches!(arguments.request, Some(JobRequest::Compensate { .. }));
         let terminal = job.status.is_terminal() && arguments.invalid.is_none() && !compensates;
         let prices = spec
@@ -407,7 +409,7 @@ impl LeadShell {
             arguments,
         };
         shell.begin(lease.epoch, terminal)?;
-        // Only now: whatever is asked of the lead must stand behind its beginning.
+        // Attach only now, so that all requests are queued after the start message.
         if let Some(request) = shell.arguments.slot.attach(shell.reports.clone()) {
             shell.myself.send_message(Mail::own(happened(request.input())))?;
         }
@@ -439,7 +441,7 @@ impl LeadShell {
         }))?)
     }
 
-    /// Feeds the machine and performs what it decides.
+    /// Feeds one input to the machine and performs the resulting actions.
     async fn step(&mut self, input: LeadInput) -> Result<(), ActorProcessingErr> {
         if let LeadInput::Report(report) = &input
             && report.news.is_final()
@@ -503,7 +505,7 @@ impl LeadShell {
             LeadStep::Child(order) => self.order_child(order),
             LeadStep::StartAgent(plan) => self.start_agent(*plan).await?,
             LeadStep::Tell(key, order) => {
-                // An agent that is gone is heard of as ended.
+                // If the agent is gone, its end is reported separately.
                 let _ = self.registry.handle(key).map(|agent| agent.tell(order));
             }
             LeadStep::ArmWall { left_ms } => self.arm_wall(left_ms),
@@ -513,7 +515,7 @@ impl LeadShell {
             LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
             LeadStep::Reply(outcome) => self.arguments.slot.reply(outcome),
             LeadStep::StopWaiting(key) => {
-                // One that has not started yet is told when it has.
+                // An agent that has not started yet gets this notification when it starts.
                 let _ = self.registry.handle(key).map(AgentHandle::stop_waiting);
             }
             LeadStep::StopAgent(key) => {
@@ -531,7 +533,7 @@ impl LeadShell {
 
     fn show(&self, version: Arc<ArtifactVersion>) {
         if let (Err(error), Some(blackboard)) = (self.ports.blackboard.record(version), &self.blackboard) {
-            // The next one begins with all that is recorded.
+            // The restarted blackboard gets all recorded versions.
             warn!(job_id = %self.arguments.job_id, %error, "failed to send a version to the blackboard");
             blackboard.kill();
         }
@@ -544,7 +546,7 @@ impl LeadShell {
         let has_budget = self.machine.job().ledger.holds(next_step);
         let origin = Arc::new(Origin {
             tenant: plan.spec.tenant.clone(),
-            // Holds and turns treat a tree as one job.
+            // Holds and slot scheduling treat a parent and its children as one job.
             job_id: self.machine.job().parent().map_or(job_id, |parent| parent.job_id),
             bundle: plan
                 .spec
@@ -629,7 +631,7 @@ impl LeadShell {
                 warn!(%job_id, seq, %error, "journal append failed; stopping the lead");
             }
             if matches!(error, StoreError::NoBlob { .. }) {
-                // The job whose work was to be taken over has just been removed. The next lead does that work anew.
+                // The job whose result was about to be reused has just been deleted. The next lead redoes that work.
                 return Err(error.into());
             }
             self.give_up(error.into());
@@ -661,13 +663,13 @@ impl LeadShell {
         Ok(())
     }
 
-    /// Stops every agent: what it had recorded stands, what it was about to do is done again some day.
+    /// Kills every agent. Recorded steps are retained, and unrecorded work is redone if the job resumes.
     fn stop_agents(&mut self) -> Result<(), ActorProcessingErr> {
-        // Every agent that was decided before has been started by now, and none is decided any more.
+        // Every agent that the machine ordered has been started by now, and it will order no more.
         self.stopping = true;
         self.branches.kill(None);
         if self.registry.is_empty() {
-            // The machine may wait for agents that are gone without it knowing.
+            // The machine may be waiting for agents that are already gone.
             self.myself
                 .send_message(Mail::own(happened(LeadInput::AgentsStopped)))?;
         }
@@ -689,13 +691,13 @@ impl LeadShell {
         });
     }
 
-    /// Keeps a fold of the journal now and then, so that a long job reopens quickly.
+    /// Periodically stores a snapshot of the job's state, so that a long job resumes quickly.
     fn keep_snapshot(&mut self) {
         const FRAMES_PER_SNAPSHOT: u64 = 512;
-        // A snapshot writes every task, so a larger job takes fewer.
+        // A snapshot contains every task, so larger jobs take them less often.
         let frames = FRAMES_PER_SNAPSHOT.max(self.machine.job().tasks.len() as u64 / 4);
         let seq = self.machine.seq();
-        // A batch of rows is replayed quickly.
+        // A batch of rows replays quickly and needs no snapshot.
         let is_batch = self.arguments.job_id.is_child() && self.machine.job().table().is_some();
         if seq < self.snapshot_seq + frames || is_batch || !self.machine.is_settled() {
             return;
@@ -710,14 +712,14 @@ impl LeadShell {
             return;
         }
         self.tasks.spawn(async move {
-            // A snapshot saves time and nothing else: without it the journal is read from an older one.
+            // A snapshot is only an optimization. Without it, the journal is replayed from an older one.
             if let Err(error) = store.put_snapshot(job_id, Snapshot { seq, state }).await {
                 warn!(%job_id, %error, "failed to store a snapshot");
             }
         });
     }
 
-    /// Publishes the end that the journal tells, and stops.
+    /// Publishes the job's journaled outcome and stops the actor.
     fn end(&mut self) {
         let job = self.machine.job();
         info!(job_id = %self.arguments.job_id, status = %job.status, "job run ended");
@@ -738,26 +740,26 @@ impl LeadShell {
         self.myself.stop(None);
     }
 
-    /// Stops for a reason that the journal cannot tell.
+    /// Stops the actor for an error that cannot be journaled.
     fn give_up(&mut self, problem: UserError) {
         self.arguments.job_progress.ended(JobEnd::broken(problem));
         self.over = true;
         self.myself.stop(None);
     }
 
-    /// Runs something outside the handler and mails its result back.
+    /// Runs `work` in a separate task and sends its result to this actor.
     fn spawn(&mut self, work: impl Future<Output = LeadMessage> + Send + 'static) {
         while self.tasks.try_join_next().is_some() {}
         let myself = self.myself.clone();
         let running = async move {
-            // A lead that has stopped meanwhile needs no result.
+            // If the lead has stopped meanwhile, the result is not needed.
             drop(myself.send_message(Mail::own(work.await)));
         };
         self.tasks
             .spawn(guarded(self.myself.clone(), running).instrument(self.span.clone()));
     }
 
-    /// What agents report through: a permit per report.
+    /// Returns the sink for agents' reports. Each report takes one mailbox permit.
     fn report_sink(&self) -> anthill_actors::step_agent::ReportSink {
         let reports = self.reports.clone();
         Arc::new(move |report: AgentReport| {
@@ -768,7 +770,7 @@ impl LeadShell {
     }
 }
 
-/// Returns where a job branches off, if it is a fork.
+/// Returns the job's fork point, if it is a fork.
 fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoint> {
     job.fork().or_else(|| {
         opening.iter().find_map(|event| match event {
@@ -778,7 +780,8 @@ fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoint> {
     })
 }
 
-/// Returns what a job inherits from its parent, if it is a fork, and from the live forks of that parent or of its own.
+/// Loads a job's inheritance: from its parent if it is a fork, from the live forks of that parent or of the job itself,
+/// and from other conversation turns.
 async fn inheritance_of(
     point: Option<ForkPoint>,
     job: &JobState,
@@ -808,7 +811,7 @@ async fn inheritance_of(
     Ok(inheritance)
 }
 
-/// Has a fork's agents and recalls served from its parent's record, and returns what its lead is served.
+/// Sets up a fork's agents and recalls to be served from its parent's record, and returns the lead's inheritance.
 async fn inherit(
     point: ForkPoint,
     job: &JobState,
@@ -819,7 +822,7 @@ async fn inherit(
     let parent = Parent::read(&*services.store, point.parent, job.job_id, point.at).await?;
     let is_draft = spec.is_some_and(|spec| spec.draft);
     if parent.job.spec.is_none() && !is_draft && !job.job_id.is_child() {
-        // It could repeat the parent's writes.
+        // Without the parent's journal, the fork could repeat its writes.
         return Err(StoreError::NoJob { job_id: point.parent }.into());
     }
     let theirs = services
@@ -837,7 +840,7 @@ async fn inherit(
     Ok(inheritance)
 }
 
-/// Returns what the agents of a job need.
+/// Builds the dependencies of a job's agents.
 fn agent_ports(
     arguments: &LeadArguments,
     spec: Option<&JobSpec>,
@@ -893,7 +896,7 @@ fn agent_ports(
     })
 }
 
-/// Work outside the handler. A panic in it must not leave the job waiting for ever.
+/// Runs a background task, and kills the lead if it panics, so that the job does not wait forever.
 async fn guarded(myself: ActorRef<Mail<LeadMessage>>, work: impl Future<Output = ()>) {
     let ended = futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe(work)).await;
     if ended.is_err() {
@@ -901,14 +904,15 @@ async fn guarded(myself: ActorRef<Mail<LeadMessage>>, work: impl Future<Output =
     }
 }
 
-/// What the models cost between which the job's workers are routed. One that is not there fails where it is asked.
+/// Returns the prices of the models that the job's workers may be routed to. An unknown model is omitted here and fails
+/// when it is called.
 fn prices(spec: &JobSpec, bundle: &Bundle, models: &dyn Models) -> Prices {
     let listed = spec.models(bundle.roles.values()).into_iter();
     let priced = listed.filter_map(|model| Some((model.clone(), models.provider(model).ok()?.price(model)?)));
     priced.collect()
 }
 
-/// What is said of a run whose first lead could not begin.
+/// Returns the outcome of a run whose lead failed to start.
 fn not_opened(error: &(dyn std::error::Error + Send + Sync + 'static)) -> JobEnd {
     let problem = match error.downcast_ref::<StoreError>() {
         Some(error) => error.clone().into(),
@@ -917,7 +921,7 @@ fn not_opened(error: &(dyn std::error::Error + Send + Sync + 'static)) -> JobEnd
     JobEnd::broken(problem)
 }
 
-/// The way by which agents report to a lead.
+/// Creates the mailbox through which agents report to a lead.
 fn reports_to(lead: ActorRef<Mail<LeadMessage>>) -> Mailbox<LeadMessage> {
     let bounds = MailboxBounds {
         data: REPORTS_MAX,
@@ -926,34 +930,34 @@ fn reports_to(lead: ActorRef<Mail<LeadMessage>>) -> Mailbox<LeadMessage> {
     Mailbox::new(lead, bounds)
 }
 
-/// The way by which supervisors pass the ends of agents on to a lead, behind those agents' reports.
+/// Creates the sink through which branch supervisors forward agents' exits to a lead, after those agents' reports.
 fn ends_to(lead: ActorRef<Mail<LeadMessage>>) -> branches::EndSink {
     Arc::new(move |actor, detail| {
         drop(lead.send_message(Mail::own(LeadMessage::AgentEnded { actor, detail })));
     })
 }
 
-/// Wraps an input as own mail.
+/// Wraps a machine input in a message.
 fn happened(input: LeadInput) -> LeadMessage {
     LeadMessage::Happened {
         input: Box::new(input),
     }
 }
 
-/// Longest wait for what an agent is shown. Long, for a busy machine must not change what a job comes to.
+/// The timeout for a recall. It is long, because load on the host must not change a job's result.
 const RECALL_DEADLINE: Duration = Duration::from_secs(20);
 
-/// How often a knowledge that is away is asked again.
+/// Maximum number of retries while the knowledge actor is unavailable.
 const AWAY_MAX: u32 = 20;
 
-/// Longest wait until the knowledge has acknowledged how a run ended.
+/// The timeout for the knowledge actor's acknowledgement of a run report.
 const CONCLUDE_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Wait before a knowledge that is busy or away is told again.
+/// The delay before a retry while the knowledge actor is busy or unavailable.
 const TELL_AGAIN: Duration = Duration::from_millis(100);
 
-/// Tells the knowledge how a run ended, again and again while it is busy or away. False where it was not taken in before
-/// the deadline: then what the run teaches is given up for now.
+/// Sends a run report to the knowledge actor, retrying while it is busy or unavailable. Returns `false` if the report
+/// was not accepted before the deadline, in which case it is dropped for now.
 pub(crate) async fn tell(knowledge: &dyn Knowledge, conclusion: RunReport) -> bool {
     let receipt_id = conclusion.receipt.receipt_id;
     let telling = async {
@@ -978,8 +982,8 @@ pub(crate) async fn tell(knowledge: &dyn Knowledge, conclusion: RunReport) -> bo
     }
 }
 
-/// Asks again while the knowledge is busy, which passes, and for a while where it is away; `None` where no answer comes in
-/// time. Outages of the database do not count.
+/// Retries a request while the knowledge actor is busy, and a limited number of times while it is unavailable. Returns
+/// `None` on timeout. Database outages do not count toward the timeout.
 async fn patiently<'a, T>(
     outages: &Outages,
     ask: impl Fn() -> BoxFuture<'a, Result<T, KnowledgeError>>,
@@ -1003,7 +1007,7 @@ async fn patiently<'a, T>(
 }
 
 impl LeadShell {
-    /// Has the knowledge hold for the job what is known now.
+    /// Asks the knowledge actor to pin a snapshot for the job.
     pub(super) fn take_cut(&mut self, known: Option<Cut>) {
         let job_id = self.arguments.job_id;
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
@@ -1029,7 +1033,7 @@ impl LeadShell {
         });
     }
 
-    /// Asks what an agent is to be shown.
+    /// Recalls the signals to show to an agent.
     pub(super) fn recall(
         &mut self,
         key: AgentKey,
@@ -1060,7 +1064,7 @@ impl LeadShell {
         });
     }
 
-    /// Tells how a run ended.
+    /// Reports a run's outcome to the knowledge actor.
     pub(super) fn report_run(&mut self, report: RunReport) {
         let receipt_id = report.receipt.receipt_id;
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
@@ -1116,7 +1120,7 @@ impl LeadShell {
                 None => None,
                 Some(key) => {
                     let found = ports.store.memo(job_id, lookup.spec.tenant.clone(), key).await;
-                    // Work that cannot be looked up is done again: that costs, and harms nothing.
+                    // If the lookup fails, the work is redone, which costs money but is harmless.
                     found
                         .inspect_err(|error| warn!(%task_id, %error, "memo lookup failed"))
                         .unwrap_or_default()
@@ -1155,7 +1159,8 @@ async fn key_of(lookup: &Lookup, ports: &AgentPorts) -> Option<Digest> {
     lookup.key(&ports.roles, &ports.natives, &coverage)
 }
 
-/// What is finished, or what the role that would have finished it makes of what there is.
+/// Returns the finished result if there is one, or else a partial result built by the composer of the result node's
+/// role.
 async fn composed(partial: &PartialResult, ports: &AgentPorts) -> Option<Blob> {
     if let Some(finished) = partial.finished {
         return ports.store.blob(finished).await.ok();

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use super::journal::fold;
 use super::machine::{Inheritance, TurnWrites};
 
-/// Returns the stored writes of the conversation with this tenant and key.
+/// Loads the stored writes of the conversation with the given tenant and key.
 pub type TurnWritesSource =
     Arc<dyn Fn(TenantId, String) -> BoxFuture<'static, Result<Vec<TurnWrites>, UserError>> + Send + Sync>;
 
@@ -41,7 +41,7 @@ pub(super) async fn inherit(
     let turns = source(spec.tenant.clone(), context.key.clone()).await?;
     for mut turn in turns.into_iter().filter(|turn| turn.job_id != job.job_id) {
         match store.job(turn.job_id).await? {
-            // A person has resolved or undone a write since.
+            // A person has resolved or undone a write since these were stored.
             Some(row) if row.seq != turn.seq => {
                 turn = TurnWrites {
                     is_interrupted: turn.is_interrupted,

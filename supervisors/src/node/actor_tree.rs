@@ -1,4 +1,4 @@
-//! The live supervision tree of a node, and crashes on request.
+//! Inspection of a node's live supervision tree, and crash injection.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::runs::Run;
 use crate::lead::shell::{LeadMessage, LeadView};
 use crate::vitals::Vitals;
 
-/// Maximum number of jobs of one node in the tree.
+/// Maximum number of jobs per node shown in the tree.
 const JOBS_MAX: usize = 100;
 
-/// The time for which a lead is waited for. One that is too busy is shown without its agents.
+/// The timeout for a lead's reply. A lead that is too busy is shown without its agents.
 const REPLY_WAIT: Duration = Duration::from_secs(2);
 
 /// The vitals of the actors that serve all tenants.
@@ -26,7 +26,8 @@ pub(super) struct NodeVitals {
 }
 
 impl Node {
-    /// Returns the tree with the jobs that pass a test. The actors that serve all tenants are in it only if `has_shared` is set.
+    /// Returns the supervision tree with the jobs for which `shows` is true. The actors that serve all tenants are
+    /// included only if `has_shared` is set.
     pub async fn actor_tree(
         &self,
         name: &str,
@@ -74,7 +75,7 @@ impl Node {
         tree
     }
 
-    /// Kills the actor of a row of the tree. Returns false if it is not running.
+    /// Kills the actor that a row of the tree describes. Returns `false` if it is not running.
     pub async fn crash(&self, row: &ActorRow, cause: String) -> bool {
         let run = row.job_id.and_then(|job_id| self.runs.get(job_id));
         match (row.kind, run, row.task_id) {

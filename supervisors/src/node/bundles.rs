@@ -1,7 +1,7 @@
-//! The bundles of a node's jobs, ready to work: the program's own, and those that jobs brought along.
+//! Loads and caches the bundles of a node's jobs: the built-in default bundle, and the bundles that jobs supply.
 //!
-//! A job's journal names its bundle by address, and the body lies beside the journal. So a resumed job finds the roles that
-//! it began with, whatever has become of the folder they came from.
+//! A job's journal names its bundle by content address, and the bundle is stored as a blob with the journal. A resumed
+//! job therefore gets the roles that it started with, even if their directory has changed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,23 +20,23 @@ use anthill_contracts::{codes, stored};
 
 use super::{BundlePorts, workspace};
 
-/// Reads the bundle of a folder with the files that its programs need; blocks on the disk.
+/// Loads a bundle from a directory, with the files that its programs need. Performs blocking I/O.
 pub type OpenBundle = Arc<dyn Fn(&Path) -> Result<(Bundle, ProgramFiles), UserError> + Send + Sync>;
 
-/// Most bundles that are held ready beside the program's own.
+/// Maximum number of cached bundles, not counting the default bundle.
 const READY_MAX: usize = 64;
 
-/// The bundles that are ready.
+/// A cache of loaded bundles.
 #[derive(Clone)]
 pub(crate) struct Bundles {
     open: OpenBundle,
-    /// The tools that the node has.
+    /// The node's built-in tools.
     tools: Arc<[ToolSpec]>,
     usual: Arc<Kept>,
     ready: Arc<Mutex<BTreeMap<Digest, Arc<Roles>>>>,
 }
 
-/// A bundle with its body.
+/// A loaded bundle with its serialized form.
 pub(crate) struct Kept {
     pub(crate) roles: Arc<Roles>,
     pub(crate) body: Blob,
@@ -50,7 +50,7 @@ impl Kept {
         })
     }
 
-    /// All that must be kept of it.
+    /// Returns all blobs that must be stored for this bundle.
     pub(crate) fn bodies(&self) -> Vec<Blob> {
         let files = self.roles.files().files.values();
         std::iter::once(&self.body).chain(files).cloned().collect()
@@ -58,7 +58,7 @@ impl Kept {
 }
 
 impl Bundles {
-    /// None ready but the program's own, on a node that has these tools.
+    /// Creates a cache that contains only the default bundle.
     pub(crate) fn new(ports: &BundlePorts, tools: Arc<[ToolSpec]>) -> Result<Self, UserError> {
         let usual = Kept {
             body: body_of(&ports.usual)?,
@@ -72,8 +72,8 @@ impl Bundles {
         })
     }
 
-    /// The bundle of a job that is about to be submitted, and the spec as it is kept. A job in which no agent works
-    /// keeps none.
+    /// Loads the bundle of a job that is about to be submitted, and returns the spec as it will be journaled. The spec
+    /// of a job without agents refers to no stored bundle.
     pub(crate) async fn of_new(&self, spec: Arc<JobSpec>) -> Result<(Arc<JobSpec>, Arc<Kept>), UserError> {
         let kept = match &spec.bundle {
             Some(BundleRef::Folder(path)) => {
@@ -106,7 +106,7 @@ impl Bundles {
         Ok((self.name_in(JobSpec::clone(&spec), &kept), kept))
     }
 
-    /// The same for a fork that keeps its parent's bundle.
+    /// Like [`Self::of_new`], but for a fork that uses its parent's bundle.
     pub(crate) async fn of_fork(
         &self,
         spec: Arc<JobSpec>,
@@ -121,7 +121,7 @@ impl Bundles {
         Ok((spec, Arc::new(kept)))
     }
 
-    /// Returns a job that names this bundle by its address.
+    /// Caches a bundle, and returns `spec` with a reference to it by content address.
     pub(crate) fn name_in(&self, spec: JobSpec, kept: &Kept) -> Arc<JobSpec> {
         let address = kept.body.digest();
         self.hold(address, &kept.roles);
@@ -135,7 +135,7 @@ impl Bundles {
         })
     }
 
-    /// The roles of a job that has begun.
+    /// Returns the roles of a job that was already submitted.
     pub(crate) async fn of_known(
         &self,
         spec: Option<&JobSpec>,
@@ -161,7 +161,7 @@ impl Bundles {
         Ok(roles)
     }
 
-    /// Reads the bundle of a folder; blocks on the disk.
+    /// Loads a bundle from a directory. Performs blocking I/O.
     fn open(&self, path: &Path) -> Result<Kept, UserError> {
         let (bundle, files) = (self.open)(path)?;
         let body = body_of(&bundle)?;

@@ -1,6 +1,8 @@
-//! The runs of plain calls of the model endpoint. Each is one task of the node, with no lead, blackboard or agent, and writes the
-//! events that these would. It never pauses its job, because its client would be gone. If its process dies, a lead takes the job over,
-//! charges the open reservation and fails it.
+//! Runs plain calls of the model endpoint.
+//!
+//! Each call is a single async task with no lead, blackboard or agent, and writes the events that those would. It never
+//! pauses its job, because the client would be gone by the time it resumed. If the process dies, a lead takes over the
+//! job, charges the open reservation and fails the job.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -30,18 +32,18 @@ use crate::watch::{JobEnd, JobWatch};
 
 mod journal;
 
-/// How long a job waits for the request that has submitted it.
+/// The time for which a call's job waits for the request that submitted it.
 const CLIENT_WAIT: Duration = Duration::from_secs(30);
 
-/// The calls of a node. Clones are the same.
+/// A node's plain calls in progress. Clones share the same state.
 #[derive(Clone, Default)]
 pub(super) struct Calls {
     unclaimed: Arc<DashMap<JobId, CallClaim>>,
-    /// No task may hold a clone.
+    /// These tasks must not hold a clone of this struct.
     tasks: Arc<Mutex<JoinSet<()>>>,
 }
 
-/// The right to make the call of a job, which one request gets.
+/// The exclusive right to make a job's model call. Only one request gets it.
 pub struct CallClaim(oneshot::Sender<Client>);
 
 struct Client {
@@ -51,14 +53,15 @@ struct Client {
 }
 
 impl CallClaim {
-    /// Starts the call, which continues without its client. The result is ready when the job's end is durable.
+    /// Starts the call, which continues even if the client disconnects. The future resolves once the job's end is
+    /// durable.
     pub fn make(
         self,
         question: Box<Question>,
         deltas: DeltaSink,
     ) -> impl Future<Output = Result<Reply, UserError>> + Send + 'static {
         let (replied, reply) = oneshot::channel();
-        // A run that has ended drops the sender.
+        // If the run has ended, this drops the reply sender.
         drop(self.0.send(Client {
             question,
             deltas,
@@ -68,7 +71,7 @@ impl CallClaim {
     }
 }
 
-/// Returns the error for a call whose job has ended with this detail. That of a failure has its code.
+/// Builds the error for a call whose job ended with `detail`. A failure's detail contains its error code.
 pub fn error_of_call(detail: &str) -> UserError {
     let coded = detail.match_indices("AH").find_map(|(at, _)| {
         let (code, message) = detail[at..].split_once(": ")?;
@@ -77,7 +80,7 @@ pub fn error_of_call(detail: &str) -> UserError {
     coded.unwrap_or_else(|| UserError::new(&codes::SERVER_BUSY, format!("the call was stopped: {detail}")))
 }
 
-/// Clears a run away, whatever has ended it.
+/// A guard that unregisters a run when it is dropped, however the run ended.
 struct Registration {
     job_id: JobId,
     runs: Runs,
@@ -92,12 +95,12 @@ impl Drop for Registration {
 }
 
 impl Node {
-    /// Returns the right to make a call whose job runs here, unless another request has it.
+    /// Claims the call of a job that is running on this node. Returns `None` if another request has claimed it.
     pub fn claim_call(&self, job_id: JobId) -> Option<CallClaim> {
         self.calls.unclaimed.remove(&job_id).map(|(_, claim)| claim)
     }
 
-    /// Makes the job of a call durable, and has it wait for its request.
+    /// Makes a call's job durable, and starts the task that waits for its request.
     pub(super) async fn start_call(
         &self,
         job_id: JobId,
@@ -161,7 +164,7 @@ impl CallRun {
             Err(unanswered) => (Err(unanswered), None),
         };
         let reply = Box::pin(self.end(outcome)).await;
-        // The job ends without its client too.
+        // The job ends even if its client is gone.
         drop(replied.map(|replied| replied.send(reply)));
     }
 
@@ -193,7 +196,7 @@ impl CallRun {
             stopped: Box::pin(async move {
                 tokio::select! {
                     () = slot.stopped() => {}
-                    // The node's tree is gone.
+                    // The node's supervision tree is gone.
                     _ = run.wait_end() => {}
                 }
             }),
@@ -202,7 +205,7 @@ impl CallRun {
         task.make(question).await
     }
 
-    /// Ends the job, and returns what its client gets.
+    /// Ends the job, and returns the result for its client.
     async fn end(&mut self, outcome: Result<Box<Reply>, Unanswered>) -> Result<Box<Reply>, UserError> {
         let error = match outcome {
             Ok(reply) => return self.journal.finish(&reply).await.map(|()| reply),
@@ -237,7 +240,7 @@ fn client_gone() -> Unanswered {
     })
 }
 
-/// Returns an obstacle as an error, without its advice on resuming.
+/// Converts a blocker into an error for the client, without the advice on resuming the job.
 fn refusal_of(obstacle: &Obstacle) -> UserError {
     let message = obstacle
         .to_string()

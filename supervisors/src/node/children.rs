@@ -1,4 +1,4 @@
-//! A node's part in running child jobs.
+//! The node's API for hosting child jobs.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::store::Append;
@@ -14,9 +14,9 @@ impl Node {
         self.services.child_host.get_or_init(|| host);
     }
 
-    /// Starts, resumes or cancels a child that this node owns, and returns the run if it has started one.
+    /// Starts, resumes or cancels a child job that this node owns. Returns the run if it started one.
     ///
-    /// A child is created even to be cancelled, so that a late order to start it finds it ended.
+    /// A child is created even if the order cancels it, so that a late order to start it finds it already ended.
     pub async fn order_child(&self, order: ChildOrder) -> Result<Option<JobRun>, UserError> {
         let job_id = order.job_id;
         let store = &*self.arguments.store;
@@ -32,7 +32,7 @@ impl Node {
             };
             append_patiently(store, first).await?;
         }
-        // In this order, a lead cannot pause unseen.
+        // Check for a lead before reading the row, so that a pause in between is not missed.
         let is_led = self.is_leading(job_id);
         let row = self.row(job_id).await?;
         match order.limits {

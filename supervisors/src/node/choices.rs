@@ -1,4 +1,4 @@
-//! Makes the choices of a new job with what this node has and knows.
+//! Makes a new job's submission-time choices, and connects the node to conversations and SDK workers.
 
 use std::sync::{Arc, Weak};
 
@@ -19,33 +19,34 @@ use crate::lead::machine::TurnWrites;
 use crate::lead::turns::{TurnWritesSource, writes_of};
 
 impl Node {
-    /// Lets the agents of turns reach their conversations.
+    /// Sets the host through which a turn's agents reach their conversation.
     pub fn offer_conversations(&self, host: Weak<dyn TurnHost>) {
         self.services.turn_host.get_or_init(|| host);
     }
 
-    /// Lets turns read the writes of their conversations. A service that writes conversations replaces the source with its own handle,
-    /// because each handle has a cache.
+    /// Sets the source from which turns read their conversation's writes. A service that writes conversations replaces
+    /// it with its own handle, because each handle has its own cache.
     pub fn offer_turn_writes(&self, source: TurnWritesSource) {
         self.services.turn_writes.send_replace(Some(source));
     }
 
-    /// Returns the writes that an ended turn shares with later ones.
+    /// Returns the writes that a finished turn shares with later ones.
     pub async fn turn_writes(&self, row: &JobRow, is_interrupted: bool) -> Result<TurnWrites, StoreError> {
         writes_of(&*self.services.store, row, is_interrupted).await
     }
 
-    /// Returns a check of whether a job's current run on this node has paused or lost the job. Later runs do not change its result.
+    /// Returns a function that checks whether the job's current run on this node has paused or lost the job. Later runs
+    /// do not affect its result.
     pub fn interruption(&self, job_id: JobId) -> Option<Arc<dyn Fn() -> bool + Send + Sync>> {
         Some(self.runs.get(job_id)?.job_progress.interruption())
     }
 
-    /// Lets nodes with `needs` find the roles of workers.
+    /// Sets the directory in which plan nodes with `needs` find the roles of SDK workers.
     pub fn offer_workers(&self, directory: Weak<dyn WorkerDirectory>) {
         self.workers.get_or_init(|| directory);
     }
 
-    /// Returns a valid job and its bundle as they are after its choices.
+    /// Makes a validated job's choices, and returns its updated spec and bundle with the choices made.
     pub(super) async fn choose(
         &self,
         spec: Arc<JobSpec>,

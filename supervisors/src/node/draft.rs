@@ -1,4 +1,4 @@
-//! Draft mode at submission: which jobs are drafts, and which bundles cannot run as one.
+//! Draft mode at submission: decides which jobs are drafts, and rejects bundles that cannot safely run as one.
 
 use std::sync::Arc;
 
@@ -11,8 +11,9 @@ use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::policy::{Policy, Rules};
 use anthill_contracts::ports::program::Program;
 
-/// Returns the job as it runs under the operator's policy. Fails if the bundle's rules are invalid, or if a draft or a fork could act
-/// outside the ledger. A draft uses no knowledge, unless it is a fork, which is shown what its parent was.
+/// Applies the operator's draft policy to a spec. Fails if the bundle's rules are invalid, or if a draft or fork could
+/// cause effects outside the effect ledger. A draft uses no knowledge unless it is a fork, which is shown its parent's
+/// receipts.
 pub(super) fn apply(
     mut spec: Arc<JobSpec>,
     bundle: &Bundle,
@@ -42,7 +43,7 @@ pub(super) fn rules(bundle: &Bundle, policy: &dyn Policy) -> Result<Arc<dyn Rule
         .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))
 }
 
-/// Fails if a draft, a shadow or a fork on this bundle could act outside the ledger.
+/// Fails if a draft, shadow or fork of this bundle could cause effects outside the effect ledger.
 pub(super) fn check(
     bundle: &Bundle,
     kind: &str,

@@ -1,14 +1,13 @@
-//! What jobs of an earlier process had to teach and the knowledge did not take in: told when their data directory is
-//! opened again.
+//! Reports an earlier process's unacknowledged run outcomes to the knowledge actor when the data directory is reopened.
 //!
-//! A lead gives up on a knowledge that is away for some seconds, and a process can die before it has told everything;
-//! the job has ended all the same, so no later lead tells the rest. The receipts that the knowledge itself holds open
-//! say where something is missing, and the journals what. That needs no mark in the journal of a job that has ended:
-//! what was told is no longer open. The choice rejected was to search the journals: there are more of them, and most
-//! have nothing to tell.
+//! A lead gives up if the knowledge actor is unavailable for a few seconds, and a process can die before it has
+//! reported everything. If the job has ended, no later lead reports the rest. The knowledge actor's open receipts
+//! identify the missing reports, and the journals supply their content. A finished job's journal needs no marker,
+//! because a reported receipt is no longer open. The journals are not scanned instead, because there are more of them
+//! and most have nothing to report.
 //!
-//! It happens beside the jobs of this process and not before them, newest first, and within bounds: what is left is
-//! found by the next opening.
+//! The replay runs concurrently with this process's jobs, newest first and within limits. Whatever remains is found on
+//! the next start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,24 +28,24 @@ use crate::lead::machine::unreported;
 use crate::lead::shell::tell;
 use crate::metrics;
 
-/// Most open receipts that are looked at in one opening.
+/// Maximum number of open receipts examined per start.
 const RECEIPTS_MAX: usize = 16_384;
 
-/// Most jobs that are told of in one opening.
+/// Maximum number of jobs reported per start.
 const JOBS_MAX: usize = 64;
 
-/// Ends that may be given up before the knowledge is left alone until the next opening.
+/// The replay stops until the next start once this many reports have failed.
 const GIVEN_UP_MAX: u32 = 3;
 
-/// How long a node that stops waits for it: a short job ends before its predecessors are told of.
+/// The time for which a stopping node waits for the replay. A short job may end before its predecessors are reported.
 const END_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The task that tells; with the last clone of its node it is aborted.
+/// The background task that replays outcomes. It is aborted when the last clone of its node is dropped.
 #[derive(Clone)]
 pub(super) struct OutcomeReplay(Arc<Mutex<JoinSet<()>>>);
 
 impl OutcomeReplay {
-    /// Begins to tell; what is issued from `now` on belongs to jobs that tell for themselves.
+    /// Starts the replay. Receipts issued from `now` on are ignored, because their jobs report for themselves.
     pub(super) fn begin(store: Arc<dyn Store>, knowledge: KnowledgeHandle, now: Timestamp) -> Self {
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -62,7 +61,7 @@ impl OutcomeReplay {
         Self(Arc::new(Mutex::new(task)))
     }
 
-    /// Waits a little for what is under way, and ends it.
+    /// Waits briefly for the replay to finish, then aborts it.
     pub(super) async fn end(&self) {
         let mut task = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let in_time = tokio::time::timeout(END_TIME_MAX, task.join_next()).await;
@@ -72,7 +71,7 @@ impl OutcomeReplay {
     }
 }
 
-/// Tells how runs ended that no lead has told of, and answers how many.
+/// Reports the run outcomes that no lead has reported, and returns how many were accepted.
 async fn catch_up(
     store: &dyn Store,
     knowledge: &KnowledgeHandle,
@@ -98,8 +97,8 @@ async fn catch_up(
     Ok(tally.told)
 }
 
-/// The first of these jobs that have ended, with their receipts. One that goes on tells for itself; of one that is gone
-/// the store knows nothing.
+/// Returns the first `JOBS_MAX` of these jobs that have ended, with their receipts. An unfinished job reports for
+/// itself, and a deleted one is not in the store.
 async fn ended(store: &dyn Store, jobs: Vec<(JobId, Vec<Receipt>)>) -> Vec<(JobRow, Vec<Receipt>)> {
     let mut ended = Vec::new();
     for (job_id, receipts) in jobs {
@@ -114,7 +113,7 @@ async fn ended(store: &dyn Store, jobs: Vec<(JobId, Vec<Receipt>)>) -> Vec<(JobR
     ended
 }
 
-/// How many ends were taken in, and how many given up.
+/// Counts of accepted and dropped reports.
 #[derive(Default)]
 struct Tally {
     told: usize,
@@ -122,7 +121,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// Counts an end; whether the knowledge is to be told of another one.
+    /// Counts one report, and returns whether the replay should continue.
     fn goes_on_after(&mut self, is_taken_in: bool) -> bool {
         if is_taken_in {
             metrics::conclusion_caught_up();
@@ -135,7 +134,7 @@ impl Tally {
     }
 }
 
-/// What earlier jobs were shown of which the knowledge does not know how it ended, newest first.
+/// Returns the receipts from before `now` that have no outcome, grouped by job, newest first.
 async fn open_receipts(
     knowledge: &KnowledgeHandle,
     now: Timestamp,
@@ -144,7 +143,7 @@ async fn open_receipts(
     Ok(by_job(receipts.into_iter().filter(|receipt| receipt.at < now)))
 }
 
-/// The receipts of each job, in the order in which the jobs come up.
+/// Groups receipts by job, in order of first appearance.
 fn by_job(receipts: impl Iterator<Item = Receipt>) -> Vec<(JobId, Vec<Receipt>)> {
     let mut places = BTreeMap::new();
     let mut jobs: Vec<(JobId, Vec<Receipt>)> = Vec::new();
@@ -158,8 +157,9 @@ fn by_job(receipts: impl Iterator<Item = Receipt>) -> Vec<(JobId, Vec<Receipt>)>
     jobs
 }
 
-/// How the runs behind these receipts of an ended job ended. One that its journal does not know was shown to no agent,
-/// because its lead had gone by the time of the answer: it ends without an outcome, and is not found again.
+/// Builds the run reports for these receipts of a finished job. A receipt that is not in the journal was shown to no
+/// agent, because its lead was gone when the recall returned. It is reported without an outcome, so that it is not
+/// found again.
 async fn ends_of(
     store: &dyn Store,
     row: &JobRow,

@@ -1,5 +1,5 @@
-//! Changes to a job that no lead works on: to cancel it, the lead's machine is driven by hand; what a person asks of it is
-//! written down for its next run; and one that may bring the daemon down is set aside.
+//! Operations on a job that has no lead: cancelling it by driving the lead's state machine directly, journaling a
+//! request for its next run, and pausing a job that may crash the daemon.
 
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ use crate::lead::shell::tell;
 use crate::metrics;
 use crate::watch::JobEnd;
 
-/// The detail of a pause that ends when a node has room.
+/// The pause detail of a job that is waiting for a free job slot.
 pub(super) const QUEUED: &str = "it is queued and resumes when a job slot is free";
 
 /// Stores the first frame of a job that starts later.
@@ -34,7 +34,7 @@ pub(super) async fn submit(
 ) -> Result<(), UserError> {
     let node_id = arguments.node_id;
     let Lease { epoch, last_seq } = arguments.store.take_lease(job_id, node_id).await?;
-    // An earlier submission under the same key has arrived meanwhile.
+    // An earlier submission with the same idempotency key has been stored meanwhile.
     if last_seq > 0 {
         return Ok(());
     }
@@ -50,7 +50,7 @@ pub(super) async fn submit(
     Ok(append_patiently(&*arguments.store, append).await?)
 }
 
-/// Cancels the job durably. No agent is started for a job that ends, so there is none to stop.
+/// Cancels the job durably. No agents are started for a job that is ending, so there are none to stop.
 pub(super) async fn cancel(
     store: &dyn Store,
     knowledge: &dyn Knowledge,
@@ -93,7 +93,7 @@ pub(super) async fn cancel(
                     inputs.push_back(LeadInput::Appended { seq });
                 }
                 LeadStep::ReportRun(report) => {
-                    // What its runs have taught before it paused is worth as much as before.
+                    // Outcomes from before the job paused are still valid.
                     let receipt_id = report.receipt.receipt_id;
                     let kept = tell(knowledge, *report).await;
                     if !kept {
@@ -117,10 +117,10 @@ pub(super) async fn cancel(
     Ok(JobEnd::told_by(lead.job()))
 }
 
-/// Writes down what a person asks of a job, durably, and leaves it paused so that a daemon goes on with it. Returns whether the
-/// job has something to continue with: not if the request was on record before, or if the job has ended.
+/// Durably journals a request to a job, and leaves the job paused for a daemon to resume. Returns whether the job
+/// should resume, which it should not if the request is a duplicate or the job has ended.
 ///
-/// Nothing else is decided here: which nodes begin with it, the next lead finds out.
+/// Nothing else is decided here. The next lead works out which plan nodes can start as a result.
 pub(super) async fn note(
     store: &dyn Store,
     clock: &dyn Clock,
@@ -157,7 +157,7 @@ pub(super) async fn note(
     }
     let is_open = !job.status.is_terminal();
     if !is_open {
-        // The job stays as it has ended.
+        // A job that has ended gets no new lead.
         events.remove(0);
     }
     events.extend(is_open.then(|| JobEvent::JobPaused {
@@ -181,10 +181,10 @@ pub(super) async fn note(
     Ok(is_open)
 }
 
-/// Pauses the job durably, and keeps the partial result of an earlier pause for its readers.
+/// Pauses the job durably, and preserves the partial result of any earlier pause.
 ///
-/// The job's row names it, and the store had made that row when the daemon listed its open jobs. To fold the journal was
-/// rejected: that may be what ends the process.
+/// That result is taken from the job's row, which the store had built by the time the daemon listed its open jobs. The
+/// journal is not folded, because that may be what crashes the process.
 pub(super) async fn pause(
     store: &dyn Store,
     clock: &dyn Clock,

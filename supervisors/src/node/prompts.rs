@@ -1,4 +1,4 @@
-//! Chooses the version of a new job's prompts, and fits its chunks to its models' context windows.
+//! Chooses a new job's prompt version, and fits its chunk size to its models' context windows.
 
 use std::sync::Arc;
 
@@ -15,14 +15,14 @@ use futures::future::BoxFuture;
 
 use super::Node;
 
-/// Returns whether every node of the cluster reads a format.
+/// Returns whether every node of the cluster can read the given format.
 pub(super) type FormatCheck = Box<dyn Fn(u8) -> BoxFuture<'static, Result<bool, UserError>> + Send + Sync>;
 
-/// The smallest size to which a window lowers chunks.
+/// The smallest chunk size that a context window can force.
 const CHUNK_BYTES_MIN: u64 = 2048;
 
 impl Node {
-    /// Keeps new jobs on the prompts that older nodes have until the cluster's upgrade is finalized.
+    /// Sets the check that keeps new jobs on the older nodes' prompt version until the cluster's upgrade is finalized.
     pub fn follow_format(&self, check: FormatCheck) {
         self.format_check.get_or_init(|| check);
     }
@@ -40,7 +40,7 @@ impl Node {
         })
     }
 
-    /// Returns the largest prompt that fits the known window of each model that a job's roles may use.
+    /// Returns the largest prompt that fits the known context window of every model that a job's roles may use.
     pub fn prompt_tokens_max(&self, spec: &JobSpec, roles: &Roles) -> Option<u32> {
         let models = spec.models(roles.bundle().roles.values()).into_iter();
         let limits = models.filter_map(|model| {
@@ -49,9 +49,9 @@ impl Node {
         limits.min()
     }
 
-    /// Splits documents into smaller chunks for a small window, which would otherwise leave passages unread.
+    /// Lowers the chunk size to fit a small context window, which would otherwise leave passages unread.
     pub(super) fn with_fitting_chunks(&self, mut spec: Arc<JobSpec>, roles: &Roles) -> Arc<JobSpec> {
-        // Five eighths of a prompt, at four bytes for a token.
+        // Five eighths of a prompt, at four bytes per token.
         let bytes = self
             .prompt_tokens_max(&spec, roles)
             .filter(|_| !roles.is_v1())
@@ -63,7 +63,7 @@ impl Node {
     }
 }
 
-/// Refuses a new job with `supervise` while the cluster may have nodes that would ignore it.
+/// Rejects a new job that uses `supervise` while the cluster may have nodes that would ignore it.
 pub(super) fn check_supervision(
     bundle: &Bundle,
     version: PromptVersion,

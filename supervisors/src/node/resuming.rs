@@ -1,5 +1,5 @@
-//! Going on with jobs that have paused, lost their process, or ended with work that a person calls wrong; and what people
-//! ask of a job, whether or not a lead works on it.
+//! Resuming jobs that paused, lost their process or had work invalidated, and delivering requests to a job with or
+//! without a lead.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -18,7 +18,7 @@ use crate::lead::shell::LeadArguments;
 use crate::watch::JobProgress;
 
 impl Node {
-    /// Goes on with a job that paused or whose process died, with raised limits where some are given.
+    /// Resumes a job that paused or whose process died. `topup` raises its limits.
     pub async fn resume(&self, job_id: JobId, topup: Option<Limits>) -> Result<JobRun, UserError> {
         let row = self.open_row(job_id).await?;
         let job = fold(&*self.arguments.store, job_id).await?;
@@ -27,8 +27,8 @@ impl Node {
         Ok(run)
     }
 
-    /// Has a task of a job do its work anew that a person calls wrong, and after that everything that was built on it.
-    /// What was not built on it stays. The job may have ended, but not by being cancelled.
+    /// Redoes a task whose work a person has rejected, and then everything built on it. Other work is retained. The job
+    /// may have ended, unless it was cancelled.
     pub async fn invalidate(
         &self,
         job_id: JobId,
@@ -56,8 +56,8 @@ impl Node {
         Ok(run)
     }
 
-    /// Has the lead that works on a job do what a person asks, and waits until that is durable. False where no lead works
-    /// on it, or the run ends first.
+    /// Sends a request to a job's running lead, and waits until its effects are durable. Returns `false` if the job has
+    /// no lead, or if the run ends first.
     pub async fn tell(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {
         reject_call(job_id)?;
         let run = self.runs.get(job_id);
@@ -68,7 +68,7 @@ impl Node {
         let answered = tokio::select! {
             biased;
             told = &mut answer => told.ok(),
-            // The last thing that the lead has done may have been to answer.
+            // The lead may have replied just before it ended.
             _ = run.job_progress.wait_end() => answer.try_recv().ok(),
         };
         match answered {
@@ -77,7 +77,8 @@ impl Node {
         }
     }
 
-    /// Begins a run of a job that no lead works on, with what a person asks. Nothing begins where that was done before.
+    /// Starts a run with a request, for a job that has no lead. Returns `None` if the request was already applied, or
+    /// needs no run.
     pub async fn resume_for(&self, job_id: JobId, request: JobRequest) -> Result<Option<JobRun>, UserError> {
         let row = self.row(job_id).await?;
         if let JobRequest::Call(_) = request {
@@ -93,7 +94,7 @@ impl Node {
             JobRequest::TopUp(_) if row.status.is_terminal() => return Err(has_ended(&row)),
             JobRequest::TopUp(limits) => (Some(limits), None),
             JobRequest::Answer(answer) => {
-                // A lead that could not go on may have left it on record, and the job waits for a lead then.
+                // A lead may have journaled the answer and then failed, in which case the job still needs a lead.
                 if !answer.is_new_to(&job)? && job.status != JobStatus::Running {
                     return Ok(None);
                 }
@@ -114,7 +115,7 @@ impl Node {
             ..arguments
         };
         let (run, job_progress) = self.go_on(row, job, begin).await?;
-        // What was asked stands in the first frame of the run.
+        // The request is journaled in the run's first frame.
         job_progress.wait_durable(first_seq).await;
         match job_progress.end_now().and_then(|end| end.problem) {
             Some(problem) => Err(problem),
@@ -122,14 +123,14 @@ impl Node {
         }
     }
 
-    /// Writes down what a person asks of a job that no lead works on and that cannot go on now; its next run begins with it.
-    /// False where that was done before.
+    /// Journals a request for the next run of a job that has no lead and cannot resume now. Returns `false` if the
+    /// request is a duplicate, or if the job has ended.
     pub async fn note(&self, row: &JobRow, request: JobRequest) -> Result<bool, UserError> {
         if row.status.is_terminal() && matches!(request, JobRequest::TopUp(_)) {
             return Err(has_ended(row));
         }
         if let Some(run) = self.runs.get(row.job_id) {
-            // It has ended, and is about to be cleared away.
+            // The run has ended and is about to be cleaned up.
             wait_gone(&run.job_progress).await?;
         }
         let store = &*self.arguments.store;
@@ -137,13 +138,13 @@ impl Node {
         parked::note(store, clock, row.job_id, self.arguments.node_id, request).await
     }
 
-    /// Starts to undo the writes of a job that has ended. Returns when that is durable.
+    /// Starts undoing the writes of a job that has ended. Returns once that start is durable.
     pub async fn compensate(&self, job_id: JobId, by: String) -> Result<JobRun, UserError> {
         let run = self.resume_for(job_id, JobRequest::Compensate { by }).await?;
         run.ok_or_else(|| defect("the compensation did not start"))
     }
 
-    /// Whether the submitter of a job may approve its calls.
+    /// Whether a job's submitter may approve its calls.
     pub fn allows_self_approval(&self) -> bool {
         self.arguments.policy.allows_self_approval()
     }
@@ -164,7 +165,7 @@ impl Node {
         })
     }
 
-    /// Begins a run of a job that stands like this.
+    /// Starts a new run of an existing job, given its row and state.
     pub(super) async fn go_on(
         &self,
         row: JobRow,
@@ -189,7 +190,7 @@ impl Node {
         Ok((run, job_progress))
     }
 
-    /// The row of a job that has not ended.
+    /// Returns a job's row, or an error if the job has ended.
     pub(super) async fn open_row(&self, job_id: JobId) -> Result<JobRow, UserError> {
         let row = self.row(job_id).await?;
         if row.status.is_terminal() {
@@ -198,7 +199,7 @@ impl Node {
         Ok(row)
     }
 
-    /// Returns the row of a job. In a cluster this waits through an outage of the database.
+    /// Returns a job's row. In a cluster, this waits out a database outage.
     pub async fn row(&self, job_id: JobId) -> Result<JobRow, UserError> {
         let row = self.arguments.store.job(job_id).await?;
         row.ok_or_else(|| UserError::new(&codes::JOB_NOT_FOUND, format!("no such job {job_id}")))
@@ -220,7 +221,7 @@ fn has_ended(row: &JobRow) -> UserError {
     UserError::new(&codes::JOB_ENDED, message)
 }
 
-/// What the lead is told of work that a person calls wrong.
+/// Checks that a task can be redone, and builds the invalidation request for the lead.
 fn invalidation(job: &JobState, task_id: TaskId, because: String) -> Result<Invalidation, UserError> {
     let task = job.tasks.get(&task_id);
     let counts = |task: &&TaskState| {

@@ -1,4 +1,4 @@
-//! A node's part in jobs over a table: loading it, and retrying its rows with another model.
+//! The node's API for table jobs: loading the table, and retrying rows with another model.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::lead::machine::JobRequest;
 use crate::lead::shell::LeadArguments;
 use crate::table::TableLoader;
 
-/// Removes the table that a submitted spec claims to have, since it could name the bodies of another tenant.
+/// Removes any stored table from a submitted spec, because it could refer to another tenant's blobs.
 pub(super) fn forget_table(spec: &mut Arc<JobSpec>) {
     if spec.table().is_some()
         && let Some(rows) = &mut Arc::make_mut(spec).rows
@@ -27,7 +27,7 @@ pub(super) fn forget_table(spec: &mut Arc<JobSpec>) {
 }
 
 impl Node {
-    /// Returns the spec of a job or of a forecast with its table, and the bodies to store.
+    /// Loads the table of a job or forecast. Returns the spec with that table, and the blobs to store.
     pub(super) async fn load_table(
         &self,
         job_id: Option<JobId>,
@@ -53,7 +53,7 @@ impl Node {
         loading.await.map_err(|error| defect(error.to_string()))?
     }
 
-    /// Resumes a job whose rows have failed, with another model.
+    /// Resumes a table job, retrying its failed rows with another model.
     pub async fn retry_rows(
         &self,
         job_id: JobId,
@@ -70,7 +70,7 @@ impl Node {
             model: model.clone(),
             retries: job.rows.retries,
         });
-        // The lead records the change. This copy only decides which models are checked.
+        // The lead journals the change. This copy only determines which models are checked.
         job.apply(&JobEvent::RowsRetried { model: Some(model) });
         let (run, _) = self
             .go_on(row, job, |arguments| LeadArguments {

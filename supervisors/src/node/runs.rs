@@ -1,4 +1,4 @@
-//! The jobs that run on a node.
+//! The registry of the jobs running on a node.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,21 +11,20 @@ use dashmap::DashMap;
 use crate::lead::shell::LeadSlot;
 use crate::watch::{JobEnd, JobProgress};
 
-/// Most ends that are remembered because no journal tells them.
+/// Maximum number of unjournaled run outcomes to remember.
 const UNTOLD_ENDS_MAX: usize = 256;
 
-/// One run of a job: what it tells, and where its lead and its blackboard are reached.
+/// The handles to one run of a job: its progress, its lead and its blackboard.
 #[derive(Clone, Default)]
 pub(crate) struct Run {
     pub(crate) job_progress: JobProgress,
     pub(crate) slot: Arc<LeadSlot>,
-    /// The way to the job's blackboard; it stays the same when a lead opens another one.
+    /// The handle to the job's blackboard, which stays valid when the blackboard is restarted.
     pub(crate) blackboard: BlackboardHandle,
-    /// Whose job it is.
     pub(crate) tenant: TenantId,
 }
 
-/// Every run, by its job. A job runs at most once at a time.
+/// All runs on a node, by job. A job has at most one run at a time.
 #[derive(Clone, Default)]
 pub(crate) struct Runs(Arc<Shared>);
 
@@ -33,24 +32,25 @@ pub(crate) struct Runs(Arc<Shared>);
 struct Shared {
     runs: DashMap<JobId, Run>,
     is_closed: AtomicBool,
-    /// How runs ended that something else than their journal stopped, the oldest first.
+    /// The outcomes of runs that ended for a reason that is not in their journal, oldest first.
     untold: Mutex<VecDeque<(JobId, JobEnd)>>,
 }
 
-/// Why a run does not begin.
+/// The reason why a run could not be registered.
 pub(crate) enum NotBegun {
-    /// The job has one that is not over yet.
+    /// The job's previous run has not been removed yet.
     Earlier(Run),
-    /// The node stops.
+    /// The node is stopping.
     Closed,
 }
 
 impl Runs {
-    /// Begins a run of a tenant's job.
+    /// Registers a new run of a job.
     pub(crate) fn begin(&self, job_id: JobId, tenant: &TenantId) -> Result<Run, NotBegun> {
         match self.0.runs.entry(job_id) {
             dashmap::Entry::Occupied(occupied) => Err(NotBegun::Earlier(occupied.get().clone())),
-            // Read behind the lock of the entry: a node that closes and then lists its runs misses none.
+            // Read the flag while holding the entry's lock, so that a node that closes and then lists its runs misses
+            // none.
             dashmap::Entry::Vacant(_) if self.0.is_closed.load(Ordering::SeqCst) => Err(NotBegun::Closed),
             dashmap::Entry::Vacant(vacant) => {
                 self.untold().retain(|(ended, _)| *ended != job_id);
@@ -65,12 +65,12 @@ impl Runs {
         }
     }
 
-    /// Lets no run begin any more.
+    /// Rejects all further runs.
     pub(crate) fn close(&self) {
         self.0.is_closed.store(true, Ordering::SeqCst);
     }
 
-    /// Forgets a run of which nothing lives any more. `end` is what is said of it where its lead said nothing.
+    /// Removes a run whose actors are all gone. `end` is used as its outcome if its lead published none.
     pub(crate) fn over(&self, job_id: JobId, end: JobEnd) {
         let dashmap::Entry::Occupied(occupied) = self.0.runs.entry(job_id) else {
             return;
@@ -78,32 +78,30 @@ impl Runs {
         let job_progress = occupied.get().job_progress.clone();
         job_progress.ended(end);
         if let Some(end) = job_progress.end_now().filter(|end| end.problem.is_some()) {
-            // Before the run is gone: a watcher that comes too late for it finds its end.
+            // Store the outcome before removing the run, so that a late watcher still finds it.
             self.remember(job_id, end);
         }
         occupied.remove();
         job_progress.gone();
     }
 
-    /// Forgets every run.
+    /// Removes every run.
     pub(crate) fn all_over(&self, end: &JobEnd) {
         for (job_id, _) in self.all() {
             self.over(job_id, end.clone());
         }
     }
 
-    /// The run of a job.
     pub(crate) fn get(&self, job_id: JobId) -> Option<Run> {
         self.0.runs.get(&job_id).map(|run| run.clone())
     }
 
-    /// How many runs have not ended.
+    /// Returns the number of runs that have not ended.
     pub(crate) fn count(&self) -> usize {
         let runs = self.0.runs.iter();
         runs.filter(|run| run.job_progress.end_now().is_none()).count()
     }
 
-    /// Every run.
     pub(crate) fn all(&self) -> Vec<(JobId, Run)> {
         self.0
             .runs
@@ -112,7 +110,7 @@ impl Runs {
             .collect()
     }
 
-    /// How the last run of a job ended, where its journal does not tell it.
+    /// Returns the outcome of a job's last run, if it could not be journaled.
     pub(crate) fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
         let untold = self.untold();
         let ended = untold.iter().find(|(ended, _)| *ended == job_id);

@@ -1,4 +1,5 @@
-//! A person's verdict on a job's tasks. In a cluster the receipts come from the journal, because any node may have run a task.
+//! Records people's verdicts on a job's tasks. In a cluster the receipts are read from the journal, because any node
+//! may have run a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +20,15 @@ use futures::{StreamExt as _, stream};
 
 use super::Node;
 
-/// Frames that are read at once.
+/// The number of frames read per query.
 const PAGE_FRAMES: usize = 512;
 
-/// Verdicts in flight, which share a write to the disk.
+/// The number of verdicts recorded concurrently, so that they share a disk write.
 const VERDICTS_AT_ONCE: usize = 64;
 
 impl Node {
-    /// Records a verdict on those of `tasks` that have a receipt. `store` should report an outage instead of waiting.
+    /// Records a verdict on each of `tasks` that has a receipt. `store` should fail during an outage instead of
+    /// waiting.
     pub async fn judge(
         &self,
         store: &dyn Store,
@@ -77,7 +79,7 @@ impl Node {
                 self.reject_cached_replies(store, *job_id, tasks).await?;
             }
         }
-        // An earlier verdict may have reached another node.
+        // An earlier verdict may have been recorded on another node.
         self.knowledge.catch_up().await?;
         let mut judging = stream::iter(receipts)
             .map(|receipt| self.knowledge.judge(receipt, on_run.clone(), teaching))
@@ -108,7 +110,8 @@ impl Node {
         Ok(response)
     }
 
-    /// Keeps the answer cache from serving the replies of these tasks again, whether they were stored in it or came from it.
+    /// Prevents the response cache from serving these tasks' replies again, whether the tasks stored them or were
+    /// served them.
     async fn reject_cached_replies(
         &self,
         store: &dyn Store,
@@ -167,7 +170,7 @@ fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError
     Ok(())
 }
 
-/// Completes the terms of a verdict with those of its job.
+/// Completes a verdict's `terms` with its job's version and sharing settings. Fails if the job may not teach.
 async fn teaching(
     store: &dyn Store,
     job_id: JobId,
@@ -196,7 +199,8 @@ async fn teaching(
     })
 }
 
-/// Returns the receipt of each task's last worker. Reads all frames, because the job's state drops a receipt once it is credited.
+/// Returns the receipt of each task's last worker. This reads all frames, because the job's state drops a receipt once
+/// it is credited.
 async fn journaled_receipts(
     store: &dyn Store,
     job_id: JobId,

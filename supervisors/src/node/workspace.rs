@@ -1,4 +1,4 @@
-//! A workspace at submission: the copy of the input directory, and the tool that applies the patch.
+//! Workspace setup at submission: copying the input directory, and adding the tool that applies the patch.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolRun};
 use serde_json::json;
 
-/// Copies the input of a job with a workspace. Returns the job as it is journaled, and the blobs that it names.
+/// Snapshots the input of a job with a workspace. Returns the spec to journal and the blobs that it refers to.
 pub(super) async fn copy(
     mut spec: Arc<JobSpec>,
     sources: &SourcesRef,
@@ -34,7 +34,7 @@ pub(super) async fn copy(
         .map_err(|error| UserError::new(&codes::DEFECT, error))?
 }
 
-/// Returns the bundle with the tool that applies a job's patch, if the job asks for that.
+/// Returns the bundle with the tool that applies the patch added, if the job sets `workspace.apply`.
 pub(super) fn with_apply_tool(spec: &JobSpec, bundle: &Bundle) -> Result<Option<Bundle>, UserError> {
     let is_wanted = spec.workspace.as_ref().is_some_and(|workspace| workspace.apply);
     let Some(input) = spec.inputs.first().filter(|_| is_wanted) else {

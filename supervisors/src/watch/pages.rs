@@ -1,11 +1,11 @@
-//! What the watchers of one run read of its journal: each frame is read, checked and decoded once for all of them.
+//! A page cache shared by the watchers of one run, so that each frame is read, verified and decoded only once.
 //!
-//! Pages begin at fixed frames, so watchers that have come to different frames share them, and one that falls behind finds its
-//! page in the journal again. The way rejected was a queue from the lead to each watcher: it would hold as much as the slowest
-//! watcher has left to hear.
+//! Pages start at fixed frames, so watchers at different positions share them, and a watcher that falls behind reads
+//! its page from the journal again. A queue per watcher is not used, because it would have to hold the slowest
+//! watcher's whole backlog.
 //!
-//! Where a run has many watchers, they read by turns. A thousand that are woken by each frame at once would take the processor
-//! from the job; so each of them is some tenths of a second late, and then reads all that has happened.
+//! If a run has many watchers, their reads are throttled. Waking a thousand watchers on every frame would take the CPU
+//! away from the job. Instead each one lags by a few tenths of a second, and then reads everything new.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -18,24 +18,24 @@ use anthill_contracts::ports::store::{Store, StoreError};
 use tokio::sync::Semaphore;
 use tokio::time;
 
-/// Frames of one page, which are read at once.
+/// The number of frames per page, which are read in one query.
 const FRAMES_MAX: usize = 64;
 
-/// Events in the pages that are kept for further watchers, some megabytes. The newest page is kept whatever it holds.
+/// Maximum number of events in the cached pages, amounting to a few megabytes. The newest page is always retained.
 const EVENTS_MAX: usize = 8192;
 
-/// Watchers of a run that have a turn at once; as many need none.
+/// The number of throttling permits. A run with no more watchers than this is not throttled.
 const TURNS: usize = 5;
 
-/// How long a turn is taken: the least that timers tell.
+/// The time for which a throttling permit is held, which is the timer's resolution.
 const TURN: Duration = Duration::from_millis(1);
 
-/// The way to the pages of a run, which are there as long as a watcher reads. Clones lead to the same ones.
+/// A weak handle to a run's page cache, which exists only while a watcher uses it. Clones refer to the same cache.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CommonPages(Arc<Mutex<Weak<Pages>>>);
 
 impl CommonPages {
-    /// The pages that other watchers have, or new ones.
+    /// Returns the cache that other watchers are using, or creates one.
     pub(super) fn join(&self) -> Arc<Pages> {
         let mut common = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         common.upgrade().unwrap_or_else(|| {
@@ -46,12 +46,12 @@ impl CommonPages {
     }
 }
 
-/// The pages that were read last, of one job. Each watcher holds them once.
+/// The most recently read pages of one job's journal. Each watcher holds exactly one reference.
 #[derive(Debug)]
 pub(super) struct Pages {
-    /// The one that was read last comes last.
+    /// Ordered from the least to the most recently read.
     kept: Mutex<VecDeque<Page>>,
-    /// Held by the watcher that reads for all.
+    /// Held by the watcher that is reading from the store.
     reading: tokio::sync::Mutex<()>,
     turns: Semaphore,
 }
@@ -66,7 +66,7 @@ impl Default for Pages {
     }
 }
 
-/// Frames from a fixed one on, as far as they were there.
+/// The frames of one page that existed when it was last read.
 #[derive(Debug)]
 struct Page {
     first_seq: u64,
@@ -74,16 +74,17 @@ struct Page {
 }
 
 impl Pages {
-    /// Waits for the turn of a watcher, where there are many.
+    /// Waits for a throttling permit if the run has many watchers.
     pub(super) async fn turn(self: &Arc<Self>) {
         if Arc::strong_count(self) > TURNS {
-            // It is never closed.
+            // The semaphore is never closed.
             let _turn = self.turns.acquire().await;
             time::sleep(TURN).await;
         }
     }
 
-    /// Frames from a number on, to the end of its page at most; none where the journal has none, or is gone.
+    /// Returns the frames from `from_seq` up to at most the end of its page. Empty if the journal has no such frames or
+    /// no longer exists.
     pub(super) async fn read(
         &self,
         store: &dyn Store,
@@ -94,7 +95,7 @@ impl Pages {
             return Ok(found);
         }
         let _turn = self.reading.lock().await;
-        // The watcher before this one may have read it.
+        // The previous lock holder may have read it.
         if let Some(found) = self.find(from_seq) {
             return Ok(found);
         }
@@ -106,7 +107,7 @@ impl Pages {
         Ok(self.find(from_seq).unwrap_or_default())
     }
 
-    /// Frames from a number on, where that frame is kept.
+    /// Returns the cached frames from `from_seq` on, if that frame is cached.
     fn find(&self, from_seq: u64) -> Option<VecDeque<Arc<SharedFrame>>> {
         let kept = self.kept();
         let page = kept.iter().find(|page| page.first_seq == first_of(from_seq))?;
@@ -115,14 +116,14 @@ impl Pages {
         Some(rest.iter().cloned().collect())
     }
 
-    /// How many frames of a page are kept.
+    /// Returns the number of cached frames in a page.
     fn known(&self, first_seq: u64) -> usize {
         let kept = self.kept();
         let page = kept.iter().find(|page| page.first_seq == first_seq);
         page.map_or(0, |page| page.frames.len())
     }
 
-    /// Adds frames behind those that are known of a page.
+    /// Appends frames to a page, and evicts the oldest pages if the cache is full.
     fn keep(&self, first_seq: u64, read: Vec<Frame>) {
         let mut kept = self.kept();
         let place = kept.iter().position(|page| page.first_seq == first_seq);
@@ -140,7 +141,7 @@ impl Pages {
     }
 
     fn kept(&self) -> MutexGuard<'_, VecDeque<Page>> {
-        // A page that a panic takes away is read again.
+        // Poisoning is harmless, because a page lost in a panic is read again.
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -151,7 +152,7 @@ impl Page {
     }
 }
 
-/// The first frame of the page in which a frame stands; frames are numbered from 1.
+/// Returns the first frame of the page that contains `seq`. Frames are numbered from 1.
 const fn first_of(seq: u64) -> u64 {
     seq - (seq - 1) % FRAMES_MAX as u64
 }

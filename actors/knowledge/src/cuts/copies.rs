@@ -13,7 +13,7 @@ use serde_bytes::ByteBuf;
 
 use crate::kept::CopyReader;
 
-/// Most bytes of a copy after decompression.
+/// Maximum decompressed size of a copy, in bytes.
 const COPY_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// The fields of a copy: version, time, node, incarnation, groups, stream versions, facts and embeddings.
@@ -28,10 +28,10 @@ type Encoded = (
     IgnoredAny,
 );
 
-/// A copy's reference in journals, the jobs that read it, and its facts or why they cannot be read.
+/// A copy's reference in journals, the jobs that read it, and its facts or the decoding error.
 type Opened = (Cut, Vec<JobId>, Result<Vec<Fact>, String>);
 
-/// Opens the copies that jobs read, oldest first.
+/// Decodes the copies that jobs still read, oldest first.
 pub(super) fn open(readers: &BTreeMap<JobId, CopyReader>, copies: &BTreeMap<Digest, Vec<u8>>) -> Vec<Opened> {
     let mut by_copy = BTreeMap::new();
     for (job_id, CopyReader { cut, copy }) in readers {

@@ -1,6 +1,8 @@
-//! Budgets in a cluster: this node's [chunks](anthill_scheduling::chunks), and the task that exchanges them with the account rows.
+//! Cluster-wide budgets: this node's [chunks](anthill_scheduling::chunks), and the task that synchronizes them with the
+//! account rows.
 //!
-//! Calls never query the store. One that finds no room waits for the task, so an outage delays calls and refuses none.
+//! Calls never query the store. A call that does not fit its chunk waits for the task, so an outage delays calls but
+//! does not reject them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -23,42 +25,41 @@ use tracing::warn;
 
 use super::{Budgets, lock};
 
-/// The interval at which unused chunks are returned and waiting calls look for room.
+/// The interval at which unused chunks are returned and waiting calls are retried.
 const TICK: Duration = Duration::from_millis(250);
 
-/// The wait after an error that is no outage.
+/// The delay after an error other than an outage.
 const FAILURE_WAIT: Duration = Duration::from_secs(1);
 
-/// The maximum number of accounts that are exchanged at once.
+/// Maximum number of concurrent account exchanges.
 const EXCHANGES_MAX: usize = 4;
 
 /// The number of conflicts after which an exchange waits for the next tick.
 const TRIES_MAX: usize = 8;
 
-/// The name of the common budget's row, which is not a valid tenant name.
+/// The name of the combined budget's row. It cannot collide, because it is not a valid tenant name.
 const COMMON_ROW: &str = "*";
 
-/// The tenant of an account; `None` for the common one.
+/// The tenant that owns an account, or `None` for the combined account.
 type Whose = Option<TenantId>;
 
-/// The store that the nodes of a cluster share. Its handles should fail during an outage, and not wait.
+/// The store that a cluster's nodes share. Its handles should fail during an outage instead of waiting.
 pub struct SharedStore {
-    /// This node.
     pub node_id: NodeId,
-    /// The account rows.
+    /// Stores the account rows.
     pub control: Arc<dyn ControlStore>,
-    /// The list of live nodes.
+    /// Lists the live nodes.
     pub coordinator: Arc<dyn Coordinator>,
     /// The journals of all nodes.
     pub journals: Arc<dyn Store>,
 }
 
-/// This node's chunks.
+/// This node's chunks of the shared budgets.
 pub(super) struct Chunks {
     pub(super) store: SharedStore,
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
-    /// Wakes the task.
+    /// Wakes the exchange task.
     changed: Notify,
     /// Wakes the waiting calls.
     freed: Notify,
@@ -69,7 +70,8 @@ struct State {
     chunks: BTreeMap<Whose, Chunk>,
 }
 
-/// A reservation in one chunk, which is released if its call is dropped while it waits for the other.
+/// A reservation in one chunk. Dropping it releases the amount, for example if the call is cancelled while it waits for
+/// the other chunk.
 struct Held<'a> {
     chunks: &'a Chunks,
     whose: Whose,
@@ -108,7 +110,8 @@ impl Chunks {
         self.freed.notify_waiters();
     }
 
-    /// Reserves a call in the tenant's chunk and then in the common one. With this order, no two nodes wait for each other.
+    /// Reserves a call in the tenant's chunk, then in the combined one. The fixed order prevents deadlock between
+    /// nodes.
     pub(super) async fn reserve<'a>(
         &self,
         tenant: &'a TenantId,
@@ -132,7 +135,7 @@ impl Chunks {
         self.settle_in(None, reserved, cost);
     }
 
-    /// Exchanges the chunks that are due, for as long as the node runs. It sleeps while all are settled.
+    /// Exchanges chunks as they become due, and sleeps while all are settled. Never completes.
     pub(super) async fn keep(&self) {
         let mut ticks = time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -185,7 +188,7 @@ impl Chunks {
         self.freed.notify_waiters();
     }
 
-    /// Runs a function on a chunk, and wakes the task if that leaves the chunk unsettled.
+    /// Runs `change` on a chunk, and wakes the exchange task if the chunk becomes unsettled.
     fn with<T>(&self, whose: Whose, change: impl FnOnce(&mut Chunk, Timestamp) -> T) -> T {
         let mut state = lock(&self.state);
         let State { budgets, chunks } = &mut *state;
@@ -245,7 +248,7 @@ impl Chunks {
         Ok(())
     }
 
-    /// Returns the version of a row and its account, in which the chunks of departed nodes are settled.
+    /// Reads a row's version and account, and settles the chunks of departed nodes in the returned account.
     async fn read(&self, name: &str) -> Result<(u64, Account), StoreError> {
         let Some(row) = self
             .store
@@ -263,7 +266,7 @@ impl Chunks {
         let mut others = account.holders();
         others.retain(|holder| *holder != node_id);
         if !others.is_empty() {
-            // A list from before the row was read could lack a node that has just joined.
+            // List the nodes after reading the row. An earlier list could miss a node that has just joined.
             let live = self
                 .store
                 .coordinator

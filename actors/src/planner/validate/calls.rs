@@ -1,4 +1,4 @@
-//! Whether a call that a plan makes gives a tool what it requires, as far as that is known before the job begins.
+//! Validates a `tool` node's arguments against the tool's schema, to the extent possible before the job starts.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::quoted;
 
-/// What is wrong with the arguments of a call, each as the end of a sentence.
+/// Returns the problems with a call's arguments, each as the end of a sentence.
 pub(super) fn flaws(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let is_taken = |name: &str| node.take.contains_key(name);
     let is_there = |name: &str| is_taken(name) || node.given.contains_key(name);
@@ -26,7 +26,7 @@ pub(super) fn flaws(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
         .collect()
 }
 
-/// The type of an argument, as its schema names it; empty where it leaves that open.
+/// Returns an argument's type according to the tool's schema, or an empty string if it is unspecified.
 pub(super) fn kind_of<'a>(tool: &'a ToolSpec, argument: &str) -> &'a str {
     let properties = tool.schema.get("properties");
     let schema = properties.and_then(|properties| properties.get(argument));
@@ -34,7 +34,7 @@ pub(super) fn kind_of<'a>(tool: &'a ToolSpec, argument: &str) -> &'a str {
     kind.and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Whether a tool may have an argument of this name.
+/// Whether the tool's schema allows an argument with this name.
 fn knows(tool: &ToolSpec, argument: &str) -> bool {
     let schema = &tool.schema;
     let is_closed = schema.get("additionalProperties") == Some(&Value::Bool(false));
@@ -42,7 +42,7 @@ fn knows(tool: &ToolSpec, argument: &str) -> bool {
     !is_closed || properties.is_some_and(|properties| properties.get(argument).is_some())
 }
 
-/// Why the constants do not fit the schema, whatever is taken from elsewhere.
+/// Returns the schema violations of the constant arguments, ignoring required ones that may come from `take`.
 fn misfits(node: &PlanNode, tool: &ToolSpec) -> Vec<String> {
     let mut schema = Value::clone(&tool.schema);
     if let Some(schema) = schema.as_object_mut() {

@@ -1,4 +1,4 @@
-//! Lists to map over, conditions, and arguments of tools: what a node looks for in what another one has made.
+//! Validates references to other nodes' outputs: lists to map over, conditions and tool arguments.
 
 use anthill_bundle::written::hint;
 use anthill_contracts::job::bundle::{PARAMS, RoleInput, TEXT};
@@ -9,11 +9,11 @@ use serde_json::Value;
 
 use super::{Check, calls, quoted};
 
-/// Most bytes of one written-out item.
+/// Maximum length of a literal item.
 pub(super) const ITEM_BYTES_MAX: usize = 1024;
 
 impl<'a> Check<'a> {
-    /// The list that a map fans out over, or that a `list` makes.
+    /// Checks the list that a `map` fans out over or that a `list` produces.
     pub(super) fn list(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
         if !matches!(node.kind, NodeKind::Map | NodeKind::List) {
@@ -52,7 +52,7 @@ impl<'a> Check<'a> {
             ));
         }
         let Some(target) = self.nodes.get(over).copied() else {
-            // That it is missing is told where the deps are looked at.
+            // The deps check reports a missing node.
             return;
         };
         match target.kind {
@@ -76,7 +76,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether there can be a list where `at` points, as far as the contract of the output says.
+    /// Checks that the producer's contract allows an array at `at`.
     fn array(&mut self, node: &PlanNode, maker: &PlanNode) {
         let at = node.at.as_deref().unwrap_or_default();
         if !self.pointer(node, at) {
@@ -104,7 +104,8 @@ impl<'a> Check<'a> {
         is_pointer
     }
 
-    /// Why there cannot be a value of this type at a place of what a node makes; nothing where its contract leaves it open.
+    /// Returns why `maker`'s output cannot have a value of type `wanted` at `at`, or `None` if its contract does not
+    /// rule that out.
     fn flaw_of_output(&self, maker: &PlanNode, at: &str, wanted: &str) -> Option<String> {
         let maker = self.maker_behind(maker);
         let output = match maker.kind {
@@ -118,7 +119,7 @@ impl<'a> Check<'a> {
         self.flaw_of_contract(output, at, wanted)
     }
 
-    /// The same for a value that fits a contract of the bundle.
+    /// Like [`Self::flaw_of_output`], for a named contract of the bundle.
     fn flaw_of_contract(&self, name: &str, at: &str, wanted: &str) -> Option<String> {
         let mut here: &Value = self.roles.bundle().contracts.get(name)?;
         for token in at.split('/').skip(1) {
@@ -141,7 +142,7 @@ impl<'a> Check<'a> {
         })
     }
 
-    /// The node whose work it is: that behind a `check` or a `subplan`, else the node itself.
+    /// Returns the node that actually produces `node`'s output, following `check` and `subplan` nodes.
     pub(super) fn maker_behind<'b>(&self, node: &'b PlanNode) -> &'b PlanNode
     where
         'a: 'b,
@@ -158,11 +159,11 @@ impl<'a> Check<'a> {
             NodeKind::Subplan => deps.into_iter().next_back(),
             _ => None,
         };
-        // This ends: plans with a cycle, and those that contain themselves, are refused before.
+        // The recursion terminates, because cyclic and self-containing plans were rejected earlier.
         behind.map_or(node, |behind| self.maker_behind(behind))
     }
 
-    /// What only a subplan can have.
+    /// Checks the keys that only a `subplan` may have.
     pub(super) fn subplan(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
         if node.kind != NodeKind::Subplan {
@@ -209,7 +210,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether the role of a map can work on what it is given.
+    /// Checks that a map whose role reads documents maps over documents.
     fn reader(&mut self, node: &PlanNode) {
         let composes = self.role_of(node).is_some_and(|role| role.compose.is_some());
         let is_list = node.kind == NodeKind::Map && (node.over.is_some() || !node.items.is_empty());
@@ -237,7 +238,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// What a node asks of another one's output before it begins.
+    /// Checks a node's `when` condition.
     pub(super) fn condition(&mut self, node: &PlanNode) {
         let Some(when) = &node.when else { return };
         let id = quoted(&node.id);
@@ -288,7 +289,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Which tool a node calls, and where its arguments come from.
+    /// Checks a `tool` node's tool and the sources of its arguments.
     pub(super) fn tool(&mut self, node: &PlanNode) {
         let id = quoted(&node.id);
         if node.kind != NodeKind::Tool {
@@ -333,7 +334,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Why an argument of this type cannot stand where it is taken from; nothing where contracts leave it open.
+    /// Returns why `source` cannot supply an argument of type `wanted`, or `None` if the contracts do not rule that
+    /// out.
     fn flaw_of_source(&self, node: &PlanNode, source: ArgumentSource<'_>, wanted: &str) -> Option<String> {
         let ArgumentSource { of, at } = source;
         if !at.is_empty() && !at.starts_with('/') {
@@ -348,7 +350,7 @@ impl<'a> Check<'a> {
         if !node.deps.iter().any(|dep| dep == of) {
             return Some(format!("{} is not among its deps", quoted(of)));
         }
-        // That it is missing is told where the deps are looked at.
+        // The deps check reports a missing node.
         let maker = self.nodes.get(of).copied()?;
         if makes_one(maker.kind) {
             self.flaw_of_output(maker, at, wanted)
@@ -358,7 +360,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Whether a node needs another one only to look for something in what it makes, and is not handed that.
+    /// Whether `node` only reads a value from `dep`'s output (for `over`, `when` or `take`), without its agent
+    /// receiving that output.
     pub(super) fn looks_into(&self, node: &PlanNode, dep: &str) -> bool {
         let looks = node.over.as_deref() == Some(dep)
             || node.when.as_ref().is_some_and(|when| when.of == dep)
@@ -366,7 +369,7 @@ impl<'a> Check<'a> {
         looks && !self.is_handed(node, dep)
     }
 
-    /// Whether the agent of a node is handed what another one has made.
+    /// Whether `node`'s agent receives `dep`'s output.
     pub(super) fn is_handed(&self, node: &PlanNode, dep: &str) -> bool {
         let builds = self
             .role_of(node)
@@ -375,7 +378,7 @@ impl<'a> Check<'a> {
     }
 }
 
-/// Whether a node of this kind makes one output that others can look into.
+/// Whether a node of this kind produces a single output that others can reference.
 const fn makes_one(kind: NodeKind) -> bool {
     matches!(
         kind,

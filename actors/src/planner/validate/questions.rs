@@ -1,4 +1,4 @@
-//! Questions to people: what a node asks, what may be answered, and what holds when no answer comes.
+//! Validates `ask` nodes: the question, the allowed answers, and the default on timeout.
 
 use std::time::Duration;
 
@@ -7,16 +7,17 @@ use anthill_contracts::job::plan::{NodeKind, PlanNode, REPLY_BYTES_MAX};
 
 use super::quoted;
 
-/// Most answers between which a person chooses.
+/// Maximum number of choices for a question.
 pub(super) const CHOICES_MAX: usize = 16;
 
-/// Most bytes of one of them.
+/// Maximum length of a choice.
 pub(super) const CHOICE_BYTES_MAX: usize = 100;
 
-/// Longest wait for an answer: a year.
+/// Maximum wait for an answer: one year.
 pub(super) const WAIT_MAX: Duration = Duration::from_hours(366 * 24);
 
-/// What is wrong with the question of a node, or with what only an `ask` can have; each as the end of a sentence.
+/// Returns the problems with a node's question, or with `ask` keys on another kind of node, each as the end of a
+/// sentence.
 pub(super) fn flaws(node: &PlanNode) -> Vec<String> {
     if node.kind != NodeKind::Ask {
         let has_any = !node.choices.is_empty() || node.wait.is_some() || node.otherwise.is_some();
@@ -63,7 +64,7 @@ fn flaws_of_choices(choices: &[String]) -> impl Iterator<Item = String> {
     [many, odd, twice].into_iter().flatten()
 }
 
-/// Whether a person can give this answer: what stands around one is cut off.
+/// Whether a person could give this answer. Answers are trimmed, so it must not have surrounding whitespace.
 fn is_answer(text: &str, bytes_max: usize) -> bool {
     !text.is_empty() && text.len() <= bytes_max && text.trim() == text
 }

@@ -1,4 +1,4 @@
-//! The rules for nodes with `width`, `debate` or `needs`.
+//! Validates plan nodes that have `width`, `debate` or `needs`.
 
 use anthill_bundle::roles::{Roles, works};
 use anthill_bundle::written::hint;
@@ -12,13 +12,13 @@ use anthill_contracts::job::workspace::TOOLS;
 
 use crate::shapes::cards::RoleCard;
 
-/// Maximum bytes of all texts of `needs`.
+/// Maximum total length of the texts in `needs`.
 const NEEDS_BYTES_MAX: usize = 4096;
 
-/// A problem, which continues a sentence that starts with the node's name, and its remedy.
+/// A problem and its remedy. The problem completes a sentence that starts with the node's name.
 pub(super) type Flaw = (String, &'static str);
 
-/// Returns the first problem of a node's shape.
+/// Checks a node's `width`, `debate` and `needs`, and returns the first violation.
 pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(), Flaw> {
     of_needs(node, roles)?;
     if !node.is_shaped() {
@@ -173,7 +173,7 @@ fn of_debate(debate: &Debate) -> Result<(), Flaw> {
     )
 }
 
-/// Checks a role that speaks or judges beside the node's own.
+/// Checks a role that takes part as a speaker or judge against the node's main role, `own`.
 fn of_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result<(), Flaw> {
     let all = &roles.bundle().roles;
     let Some(role) = all.get(name).filter(|role| works(role)) else {
@@ -205,7 +205,7 @@ fn of_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result
     )
 }
 
-/// Returns a tool of a role that would have its effect once for each attempt.
+/// Returns a tool of the role that has side effects, which every attempt would repeat.
 fn changing_tool<'a>(role: &str, roles: &'a Roles, spec: &JobSpec) -> Option<&'a str> {
     let changes = |name: &&String| match roles.bundle().tools.get(*name) {
         Some(tool) => tool.effect.writes(),

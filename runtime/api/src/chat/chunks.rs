@@ -14,7 +14,7 @@ pub(super) fn reply_id(to: u64) -> String {
     format!("reply-{to}")
 }
 
-/// Returns the stream of the reply to a message, from the updates after that.
+/// Returns the stream of the reply to the message `to`, built from the updates that follow it.
 pub(super) fn response(
     updates: ConversationUpdates,
     to: u64,
@@ -55,7 +55,7 @@ pub(super) fn response(
 struct Reply {
     to: u64,
     can_withdraw: bool,
-    /// The text of the open part.
+    /// The text sent so far in the open text part.
     sent: String,
     chunks: Vec<Value>,
     has_ended: bool,
@@ -73,7 +73,7 @@ impl Reply {
             ConversationUpdate::Entry(entry) => match entry.event {
                 ConversationEvent::Waiting { .. } => self.set_status("waiting"),
                 ConversationEvent::Reply { to, end } if to == self.to => {
-                    // The turn that a message has joined has a stream of its own.
+                    // A message that joined a running turn gets no text here, because that turn has its own stream.
                     self.show(if end.steered.contains(&to) {
                         String::new()
                     } else {

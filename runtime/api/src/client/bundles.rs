@@ -1,4 +1,4 @@
-//! Bundles of a daemon and their rollouts, as the ports for them have them.
+//! The client's implementation of the bundle and rollout ports.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -13,7 +13,7 @@ use reqwest::header::CONTENT_TYPE;
 use super::exchange::Exchange;
 use crate::wire::{Abort, Promotion, TAR};
 
-/// The bundles that a key may push and name.
+/// The bundles that a key can access.
 pub(super) struct Bundles(pub(super) Exchange);
 
 impl BundleControl for Bundles {
@@ -107,7 +107,7 @@ impl RolloutControl for Bundles {
     }
 }
 
-/// Where a bundle is read and changed. Its name becomes a part of a path, where a dot or a slash would lead elsewhere.
+/// Returns a bundle's URL path. The name is validated, because a dot or a slash could select a different route.
 fn path_of(name: &str) -> Result<String, UserError> {
     if name.splitn(2, '@').all(is_name) {
         return Ok(format!("/v1/bundles/{name}"));

@@ -1,4 +1,4 @@
-//! One conversation of a daemon.
+//! The client of one conversation of a daemon.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::events::{Event, EventReader};
 use super::exchange::Exchange;
 use crate::wire::Page;
 
-/// The wait before a broken stream is opened again.
+/// The delay before a broken stream is reopened.
 const RECONNECT_WAIT: Duration = Duration::from_millis(200);
 
 /// The client of one conversation.
@@ -48,14 +48,14 @@ impl ConversationClient {
             .await
     }
 
-    /// Returns its state.
+    /// Returns the conversation's state.
     pub async fn show(&self) -> Result<ConversationRow, UserError> {
         self.exchange
             .answer(self.exchange.request(Method::GET, &self.path))
             .await
     }
 
-    /// Returns the next entries.
+    /// Returns the entries that `query` selects.
     pub async fn entries(&self, query: EntryQuery) -> Result<Vec<ConversationEntry>, UserError> {
         let page: Page<_> = self
             .exchange
@@ -64,7 +64,8 @@ impl ConversationClient {
         Ok(page.rows)
     }
 
-    /// Streams the entries after this number, and live text. It connects when it is first polled, and again after a break.
+    /// Streams live text and the entries that follow `after`. It connects when first polled, and reconnects if the
+    /// connection breaks.
     pub fn watch(&self, after: u64) -> ConversationUpdates {
         let watch = Watch {
             client: self.clone(),
@@ -78,7 +79,7 @@ impl ConversationClient {
         }))
     }
 
-    /// Has the current turn cancelled.
+    /// Cancels the current turn.
     pub async fn stop(&self) -> Result<(), UserError> {
         self.exchange
             .answer(
@@ -127,7 +128,7 @@ impl Watch {
     }
 }
 
-/// Decodes an event, unless only a newer daemon has its kind.
+/// Decodes an event. Returns `None` for an unknown kind, which a newer daemon may send.
 fn update_of(event: &Event) -> serde_json::Result<Option<Result<ConversationUpdate, UserError>>> {
     #[derive(Deserialize)]
     struct Text {

@@ -1,19 +1,19 @@
-//! Server-sent events from their bytes, as a daemon of this program sends them, with a bound on each event.
+//! A parser for the daemon's server-sent events, with a size limit on each event.
 //!
-//! The reader of model answers was not taken: most of it copes with what other people's servers make of the standard, and
-//! a frame may be larger than any answer. Ids are passed over, for each frame holds its number.
+//! The parser for model responses is not reused, because most of it handles other servers' deviations from the
+//! standard, and a frame can be larger than any model response. Event IDs are ignored, because each frame contains its
+//! own number.
 
 use std::collections::VecDeque;
 
-/// Most bytes of one event; a frame holds less.
+/// The maximum size of one event, which is larger than any frame.
 pub(super) const EVENT_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// One event.
+/// A server-sent event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Event {
-    /// Its name; empty where none was given.
+    /// Empty if the event has no name.
     pub(super) name: String,
-    /// Its data.
     pub(super) data: Vec<u8>,
 }
 
@@ -22,18 +22,18 @@ pub(super) struct Event {
 #[error("an event is longer than {EVENT_BYTES_MAX} bytes")]
 pub(super) struct TooLong;
 
-/// Bytes in, events out.
+/// An incremental parser of server-sent events.
 #[derive(Debug, Default)]
 pub(super) struct EventReader {
     line: Vec<u8>,
     event: Event,
-    /// Whether the event has data by now, be it an empty line.
+    /// Whether the current event has a `data` field, even an empty one.
     has_data: bool,
     whole: VecDeque<Event>,
 }
 
 impl EventReader {
-    /// Takes in bytes, cut anywhere.
+    /// Parses more bytes, which may be split at any point.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), TooLong> {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             if self.line.len() + self.event.data.len() + part.len() > EVENT_BYTES_MAX {
@@ -47,7 +47,7 @@ impl EventReader {
         Ok(())
     }
 
-    /// The next event that is whole. One that the end of a stream has cut off is none.
+    /// Returns the next complete event. An event that the end of the stream cut off is never returned.
     pub(super) fn take(&mut self) -> Option<Event> {
         self.whole.pop_front()
     }
@@ -75,7 +75,7 @@ impl EventReader {
                 }
                 self.event.data.extend_from_slice(value);
             }
-            // A comment has an empty field; other fields mean nothing here.
+            // Ignore comments, which have an empty field name, and all other fields.
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-//! One request and its answer: every step has a time limit, every body a bound, and every failure a stable code.
+//! The client's HTTP transport. Every step has a timeout, every body a size limit, and every failure a stable code.
 
 use std::error::Error;
 use std::io;
@@ -21,37 +21,36 @@ use serde_json::Value;
 use super::Address;
 use crate::wire::{ListQuery, Page};
 
-/// How long a connection may take to come about.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 
-/// How long the head of an answer may take. A daemon gives up before.
+/// The timeout for a response's headers. The daemon's own timeout is shorter.
 const ANSWER_TIME: Duration = Duration::from_mins(2);
 
-/// How long a body may pause. A stream in which nothing happens has a comment each 15 seconds.
+/// The longest allowed pause in a body. An idle event stream sends a comment every 15 seconds.
 const SILENCE: Duration = Duration::from_mins(1);
 
-/// Most bytes of an answer that is held whole.
+/// The maximum size of a response body that is held in memory.
 pub(super) const ANSWER_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// Characters of a wrong name or address that are repeated.
+/// The maximum number of characters of an invalid name or address that an error quotes.
 const SHOWN_CHARS: usize = 80;
 
-/// Bytes that are read of an error.
+/// The maximum size of an error response's body.
 const PROBLEM_BYTES: usize = 64 * 1024;
 
-/// What counts of a problem document. A newer daemon may say more.
+/// The fields of a problem document that the client uses. A newer daemon may send more.
 #[derive(Deserialize)]
 struct Problem {
     code: String,
     detail: String,
 }
 
-/// The way to one daemon, for one key and one tenant.
+/// An HTTP client for one daemon, key and tenant.
 #[derive(Clone)]
 pub(super) struct Exchange {
     http: Client,
     base: Url,
-    /// The address as people are told it.
+    /// The address as it appears in error messages.
     shown: Arc<str>,
     tenant: Option<TenantId>,
 }
@@ -59,21 +58,21 @@ pub(super) struct Exchange {
 impl Exchange {
     pub(super) fn new(address: &Address, key: Option<&str>) -> Result<Self, UserError> {
         let base = base_of(address).map_err(|error| UserError::new(&codes::USAGE, error))?;
-        // The first client of a process says what all of them encrypt with; a later one finds it said.
+        // The crypto provider is process-wide, so this fails harmlessly if one is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        // A redirect would carry the key to a host that was not named.
+        // A redirect could send the key to another host.
         let mut builder = Client::builder()
             .default_headers(headers(key)?)
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIME)
-            // A daemon closes an idle connection after ten seconds, and a request that is sent at that moment is lost.
+            // The daemon closes idle connections after ten seconds, and a request sent at that moment would be lost.
             .pool_idle_timeout(Duration::from_secs(5))
             .redirect(Policy::none());
         if matches!(address, Address::Socket(_)) || is_loopback(&base) {
-            // A proxy knows nothing of this machine's own servers.
+            // A proxy cannot reach this machine's local servers.
             builder = builder.no_proxy();
             if base.scheme() == "http" {
-                // Certificates are read from many files.
+                // Skip loading the system's certificates, which reads many files.
                 builder = builder.tls_certs_only([]);
             }
         }
@@ -98,7 +97,7 @@ impl Exchange {
         })
     }
 
-    /// The same for a tenant among those of the key.
+    /// Returns a copy that acts for one of the key's tenants.
     pub(super) fn of_tenant(&self, tenant: Option<TenantId>) -> Self {
         Self {
             tenant,
@@ -106,22 +105,21 @@ impl Exchange {
         }
     }
 
-    /// The tenant for which it speaks, where one is named.
     pub(super) const fn tenant(&self) -> Option<&TenantId> {
         self.tenant.as_ref()
     }
 
-    /// A request without a body.
+    /// Builds a request without a body.
     pub(super) fn request(&self, method: Method, path: &str) -> RequestBuilder {
         self.request_to(method, self.url(path))
     }
 
-    /// A request that reads, with a query.
+    /// Builds a GET request with a query.
     pub(super) fn get(&self, path: &str, query: &impl Serialize) -> Result<RequestBuilder, UserError> {
         self.with_query(Method::GET, path, query)
     }
 
-    /// A request without a body, with a query: an object whose fields are texts, numbers or nothing.
+    /// Builds a request with a query and no body. `query` must serialize to an object of strings, numbers or nulls.
     pub(super) fn with_query(
         &self,
         method: Method,
@@ -141,7 +139,7 @@ impl Exchange {
         Ok(self.request_to(method, url))
     }
 
-    /// A request with a body of JSON.
+    /// Builds a POST request with a JSON body.
     pub(super) fn post(&self, path: &str, body: &impl Serialize) -> Result<RequestBuilder, UserError> {
         let body = serde_json::to_vec(body);
         let body = body.map_err(|error| UserError::new(&codes::REQUEST_INVALID, error))?;
@@ -164,20 +162,20 @@ impl Exchange {
         url
     }
 
-    /// Sends a request, and reads the JSON that comes back; nothing counts as null.
+    /// Sends a request and parses the JSON response. An empty body counts as null.
     pub(super) async fn answer<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, UserError> {
         self.read(self.send(request).await?).await
     }
 
-    /// The JSON of an answer.
+    /// Parses a response's body as JSON.
     pub(super) async fn read<T: DeserializeOwned>(&self, response: Response) -> Result<T, UserError> {
         let bytes = self.whole(response, ANSWER_BYTES_MAX).await?;
         let json: &[u8] = if bytes.is_empty() { b"null" } else { &bytes };
         serde_json::from_slice(json).map_err(|error| self.not_understood(&error))
     }
 
-    /// Walks a list page by page, up to `rows_max` rows. `page` makes the request for some rows from a place on: `next` of the
-    /// page before, or the beginning.
+    /// Fetches a list page by page, up to `rows_max` rows. `page` builds the request from a cursor and a limit. The
+    /// cursor is the previous page's `next`, or `None` for the first page.
     pub(super) async fn walked<T: DeserializeOwned>(
         &self,
         rows_max: usize,
@@ -199,7 +197,7 @@ impl Exchange {
         Ok(rows)
     }
 
-    /// All rows of a list whose rows come and go.
+    /// Fetches all rows of a list that is paged with [`ListQuery`], because its rows can be added and removed.
     pub(super) async fn all<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, UserError> {
         let page = |next: Option<&str>, limit| {
             let after = next.map(str::to_owned);
@@ -209,7 +207,7 @@ impl Exchange {
         self.walked(usize::MAX, page).await
     }
 
-    /// Sends a request, and reads the bytes that come back.
+    /// Sends a request and returns the response's body.
     pub(super) async fn answer_bytes(&self, request: RequestBuilder) -> Result<Vec<u8>, UserError> {
         self.bytes_of(self.send(request).await?).await
     }
@@ -219,14 +217,14 @@ impl Exchange {
         self.whole(response, ANSWER_BYTES_MAX).await
     }
 
-    /// Sends a request, and waits for the head of the answer; whatever is no success is an error.
+    /// Sends a request and waits for the response's headers. Any status other than success is an error.
     pub(super) async fn send(&self, request: RequestBuilder) -> Result<Response, UserError> {
         let answer = tokio::time::timeout(ANSWER_TIME, request.send()).await;
         self.opened(answer.map_err(|_| self.away("the request timed out"))?)
             .await
     }
 
-    /// The same for what has come back already.
+    /// Like [`Self::send`], but for a request that has already completed.
     pub(super) async fn opened(&self, answer: reqwest::Result<Response>) -> Result<Response, UserError> {
         let response = answer.map_err(|error| self.broken(&error))?;
         if response.status().is_success() {
@@ -235,7 +233,7 @@ impl Exchange {
         Err(self.refusal(response).await)
     }
 
-    /// The next bytes of a body; nothing at its end.
+    /// Returns the next chunk of a body, or `None` at its end.
     pub(super) async fn chunk(&self, response: &mut Response) -> Result<Option<Bytes>, UserError> {
         match tokio::time::timeout(SILENCE, response.chunk()).await {
             Ok(chunk) => chunk.map_err(|error| self.broken(&error)),
@@ -254,7 +252,7 @@ impl Exchange {
         Ok(bytes)
     }
 
-    /// What the daemon says of a request that it has not carried out.
+    /// Converts an unsuccessful response into an error.
     async fn refusal(&self, response: Response) -> UserError {
         let status = response.status();
         if let Some(place) = response.headers().get(LOCATION) {
@@ -272,7 +270,7 @@ impl Exchange {
         };
         match codes::find(&problem.code) {
             Some(code) => UserError::new(code, problem.detail),
-            // A newer daemon has codes that this program does not know.
+            // A newer daemon may use codes that this client does not know.
             None => UserError::new(
                 &codes::ANSWER_UNKNOWN,
                 format!("{}: {}", problem.code, problem.detail),
@@ -280,8 +278,8 @@ impl Exchange {
         }
     }
 
-    /// Refuses the name of a job that no daemon would have taken in. Files and folders are called so here, and another
-    /// server could lead them anywhere.
+    /// Rejects a job name that no daemon would have accepted. Local files and directories are named after jobs, so
+    /// another server could otherwise direct them anywhere.
     pub(super) fn check_name(&self, name: &str) -> Result<(), UserError> {
         if is_name(name) {
             return Ok(());
@@ -289,7 +287,7 @@ impl Exchange {
         Err(self.not_understood(&format!("invalid job name `{}`", shown(name))))
     }
 
-    /// A connection did not come about, or broke.
+    /// Converts the error of a failed or broken connection.
     pub(super) fn broken(&self, error: &reqwest::Error) -> UserError {
         let cause = cause_of(error);
         match tls_error(error) {
@@ -304,23 +302,23 @@ impl Exchange {
         }
     }
 
-    /// The daemon cannot be reached, or is gone in the middle of an answer.
+    /// Returns the error for a daemon that is unreachable or stopped in the middle of a response.
     pub(super) fn away(&self, cause: &str) -> UserError {
         let message = format!("no response from the daemon at `{}`: {cause}", self.shown);
         UserError::new(&codes::SERVER_AWAY, message)
     }
 
-    /// What came back is not what this program expects.
+    /// Returns the error for a response that the client cannot interpret.
     pub(super) fn not_understood(&self, cause: &dyn std::fmt::Display) -> UserError {
         let message = format!("invalid response from `{}`: {cause}", self.shown);
         UserError::new(&codes::ANSWER_UNKNOWN, message)
     }
 }
 
-/// Where the paths of an address begin. Errors do not repeat a URL, which may hold a password.
+/// Returns the base URL of an address. Errors do not quote the URL, which may contain a password.
 pub(super) fn base_of(address: &Address) -> Result<Url, String> {
     let text = match address {
-        // The name of the host is sent and means nothing.
+        // A placeholder host name, which is sent but ignored.
         Address::Socket(path) if !path.as_os_str().is_empty() => "http://anthill",
         Address::Socket(_) => "",
         Address::Url(url) => url.as_str(),
@@ -339,7 +337,7 @@ pub(super) fn base_of(address: &Address) -> Result<Url, String> {
     })
 }
 
-/// Whether a URL leads to this machine.
+/// Whether a URL's host is `localhost` or a loopback address.
 pub fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default();
     let address = host
@@ -349,10 +347,10 @@ pub fn is_loopback(url: &Url) -> bool {
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
-/// What is sent with every request.
+/// Returns the headers that are sent with every request.
 fn headers(key: Option<&str>) -> Result<HeaderMap, UserError> {
     let mut headers = HeaderMap::new();
-    // What is compressed is held back until a block is full, and events must arrive as they happen.
+    // Compression buffers data until a block is full, but events must arrive immediately.
     headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     if let Some(key) = key {
         let value = HeaderValue::try_from(format!("Bearer {}", key.trim()));
@@ -366,17 +364,18 @@ fn headers(key: Option<&str>) -> Result<HeaderMap, UserError> {
     Ok(headers)
 }
 
-/// Whether `more` bytes fit behind those that are held.
+/// Whether `held` plus `more` bytes are within `bytes_max`.
 pub(super) const fn has_room(held: usize, more: usize, bytes_max: usize) -> bool {
     more <= bytes_max.saturating_sub(held)
 }
 
-/// A text of a server, in part and on one line.
+/// Escapes and truncates a server's text for an error message.
 fn shown(text: &str) -> String {
     text.escape_debug().take(SHOWN_CHARS).collect()
 }
 
-/// What TLS has found wrong, however deep it lies. An error of the operating system does not name what it holds as its source.
+/// Finds the TLS error in an error's chain. An `io::Error` does not return its inner error as its source, so it is
+/// unwrapped explicitly.
 fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
     match held {
@@ -385,7 +384,7 @@ fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
     }
 }
 
-/// What has happened to a connection, as the operating system says it.
+/// Returns the message of an error's root cause, which usually comes from the operating system.
 pub fn cause_of(error: &reqwest::Error) -> String {
     let mut cause: &dyn Error = error;
     while let Some(deeper) = cause.source() {

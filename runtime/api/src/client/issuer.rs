@@ -1,6 +1,8 @@
-//! Requests to an identity provider: its discovery document, its signing keys, and the tokens and claims of people who sign in.
+//! Requests to an identity provider: its discovery document, its signing keys, and the tokens and claims of people who
+//! sign in.
 //!
-//! A provider decides who calls, so every request uses TLS or stays on this machine, and is limited in size and time.
+//! The provider determines a caller's identity, so every request uses TLS or a loopback address, and is limited in size
+//! and time.
 
 use std::time::Duration;
 
@@ -13,16 +15,15 @@ use tokio::time;
 
 use super::exchange::{cause_of, has_room, is_loopback};
 
-/// Where an issuer publishes what it is, behind its address.
+/// The path of the discovery document, relative to the issuer's URL.
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 
-/// Most bytes of a document.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024;
 
-/// How long both documents together may take.
+/// The timeout for fetching the discovery document and the keys together. Other requests get twice as long.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
-/// Most characters of a provider's error that are shown.
+/// The maximum length at which a provider's error is shown.
 const ERROR_CHARS_MAX: usize = 400;
 
 /// The characters that a form escapes.
@@ -32,7 +33,7 @@ const FORM_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'*');
 
-/// What counts of the document that an issuer publishes of itself.
+/// The fields of an issuer's discovery document that are used.
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
@@ -48,12 +49,12 @@ pub struct SignInEndpoints {
     /// The page to which a browser is sent.
     pub authorization: Url,
     token: Url,
-    /// The places of a client's secret, in the order in which they are tried.
+    /// The ways to send a client's secret, in the order in which they are tried.
     secret_places: [SecretPlace; 2],
     http: Client,
 }
 
-/// `client_secret_basic` or `client_secret_post`.
+/// The `client_secret_basic` or the `client_secret_post` method.
 #[derive(Clone, Copy)]
 enum SecretPlace {
     Header,
@@ -63,11 +64,8 @@ enum SecretPlace {
 /// The response of a token endpoint.
 #[derive(Deserialize)]
 pub struct Tokens {
-    /// The ID token.
     pub id_token: Option<String>,
-    /// The access token.
     pub access_token: Option<String>,
-    /// The token that obtains new ones.
     pub refresh_token: Option<String>,
 }
 
@@ -169,12 +167,12 @@ pub fn oauth_error(code: &str, description: &str) -> String {
         .collect()
 }
 
-/// Refuses the address of an issuer whose keys could be exchanged on their way.
+/// Rejects an issuer's address if its keys could be replaced in transit.
 pub fn check_issuer(issuer: &str) -> Result<(), String> {
     address_of(issuer).map(drop)
 }
 
-/// The keys of an issuer as it publishes them: a JSON Web Key Set. Answers within 5 seconds.
+/// Fetches an issuer's JSON Web Key Set, with a timeout of 5 seconds.
 pub async fn signing_keys(issuer: &str) -> Result<Vec<u8>, String> {
     let answer = time::timeout(ANSWER_TIME, read(issuer)).await;
     answer.unwrap_or_else(|_| Err(format!("no response from `{issuer}` within {ANSWER_TIME:?}")))
@@ -194,7 +192,7 @@ async fn discover(issuer: &str) -> Result<(Client, Vec<u8>), String> {
     Ok((http, document))
 }
 
-/// An address that no one between here and there can speak for.
+/// Parses a URL that cannot be impersonated in transit: HTTPS, or HTTP on a loopback address.
 fn address_of(text: &str) -> Result<Url, String> {
     let url = Url::parse(text).ok();
     let is_safe = |url: &Url| url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url));
@@ -222,14 +220,14 @@ fn checked(document: &[u8], issuer: &str) -> Result<Discovery, String> {
 }
 
 fn client(issuer: &Url) -> Result<Client, String> {
-    // The first client of a process says what all of them encrypt with; a later one finds it said.
+    // The crypto provider is process-wide, so this fails harmlessly if one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    // A redirect would lead past the check of the address.
+    // A redirect would bypass the check of the address.
     let mut builder = Client::builder()
         .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
         .redirect(Policy::none());
     if issuer.scheme() == "http" {
-        // A proxy knows nothing of this machine's own servers, and certificates are read from many files.
+        // A proxy cannot reach this machine's local servers, and loading certificates reads many files.
         builder = builder.no_proxy().tls_certs_only([]);
     }
     builder
@@ -237,7 +235,7 @@ fn client(issuer: &Url) -> Result<Client, String> {
         .map_err(|error| format!("failed to create an HTTP client: {error}"))
 }
 
-/// Reads a document whole.
+/// Sends a request and returns the whole body of a successful response.
 async fn send(request: RequestBuilder, address: &Url) -> Result<Vec<u8>, String> {
     let lost = |error: reqwest::Error| format!("no response from `{address}`: {}", cause_of(&error));
     let mut answer = request.timeout(2 * ANSWER_TIME).send().await.map_err(lost)?;

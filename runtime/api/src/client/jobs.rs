@@ -1,4 +1,4 @@
-//! Jobs of a daemon, as the ports of a colony have them.
+//! The client's implementation of the job ports.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -41,21 +41,21 @@ use crate::wire::{
     Submitted, WalkQuery,
 };
 
-/// Rows of a list of jobs where no limit is given.
+/// The number of jobs listed if no limit is given.
 const JOBS: usize = 100;
 
-/// Waits before a job is submitted once more whose connection has broken.
+/// The delays between retries of a submission whose connection failed or whose outcome is uncertain.
 const REPEATS: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_secs(1),
     Duration::from_secs(4),
 ];
 
-/// The jobs that a key sees.
+/// The jobs that a key can access.
 pub(super) struct Jobs(pub(super) Exchange);
 
 impl Jobs {
-    /// Rows of a list that only grows, from a place on.
+    /// Fetches the rows of an append-only list, starting at `from`.
     async fn rows<T: DeserializeOwned>(
         &self,
         path: String,
@@ -73,7 +73,7 @@ impl Jobs {
         self.0.walked(rows_max, page).await
     }
 
-    /// Rows at these positions of a list of a job.
+    /// Fetches the rows at `positions` in one of a job's lists.
     async fn rows_at<T: DeserializeOwned>(
         &self,
         job_id: JobId,
@@ -86,7 +86,8 @@ impl Jobs {
         self.rows(path, Some(positions.start), rows_max).await
     }
 
-    /// Walks a list, narrowed to a tenant if one is given. The list is empty for a tenant that the key does not see.
+    /// Fetches a list, restricted to a tenant if one is given. The list is empty for a tenant that the key cannot
+    /// access.
     async fn of_tenant<T: DeserializeOwned>(
         &self,
         tenant: Option<&TenantId>,
@@ -109,7 +110,7 @@ impl Jobs {
         }
     }
 
-    /// Where the next page begins, as the daemon says.
+    /// Parses the daemon's cursor for the next page.
     fn place<T: std::str::FromStr>(&self, text: &str) -> Result<T, UserError> {
         let place = text.parse();
         place.map_err(|_| {
@@ -295,7 +296,7 @@ impl JobControl for Jobs {
         Box::pin(async move {
             let Submission { mut spec, key } = submission;
             let trace = spec.trace.take();
-            // Without a key a second request would be a second job.
+            // Without an idempotency key, a retry would create a second job.
             let repeats = if key.is_some() { &REPEATS[..] } else { &[] };
             let mut waits = repeats.iter();
             let mut first = None;
@@ -312,7 +313,7 @@ impl JobControl for Jobs {
                         tokio::time::sleep(*wait).await;
                     }
                     (Err(problem), wait) if UNCERTAIN.contains(&problem.code) => {
-                        // Only the first error may say that the job may exist.
+                        // Report the first error, which may be the only one to warn that the job might exist.
                         let first = first.get_or_insert(problem);
                         tokio::time::sleep(*wait.ok_or_else(|| first.clone())?).await;
                     }

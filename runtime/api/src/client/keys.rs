@@ -1,4 +1,4 @@
-//! Keys of a daemon, as the port for them has it.
+//! The client's implementation of the API key port.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -8,7 +8,7 @@ use reqwest::Method;
 
 use super::exchange::Exchange;
 
-/// The keys that a key may look after.
+/// The API keys that the client's key can manage.
 pub(super) struct Keys(pub(super) Exchange);
 
 impl KeyControl for Keys {
@@ -25,7 +25,7 @@ impl KeyControl for Keys {
 
     fn revoke(&self, id: String) -> Answer<'_, ()> {
         Box::pin(async move {
-            // It becomes a part of a path, where a dot or a slash would lead elsewhere.
+            // The ID becomes a path segment, in which a dot or a slash could select a different route.
             if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
                 return Err(UserError::new(
                     &codes::KEY_NOT_FOUND,

@@ -1,4 +1,4 @@
-//! What a daemon has learned, as the ports of a colony have it.
+//! The client's implementation of the knowledge ports.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::external::{
@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use super::exchange::Exchange;
 use crate::wire::{OCTETS, Page};
 
-/// The knowledge that a key sees.
+/// The knowledge that a key can access.
 pub(super) struct Knowledge(pub(super) Exchange);
 
 impl Knowledge {

@@ -1,4 +1,4 @@
-//! What operators do with a daemon, as the ports for it have it.
+//! The client's implementation of the operator ports: holds, tenants, fleet and maintenance.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::colony::{Answer, PAGE_ROWS_MAX};
@@ -15,7 +15,7 @@ use reqwest::Method;
 use super::exchange::Exchange;
 use crate::wire::{AuditQuery, DrainChoice, Keeping, NodeChoice, Page, ScopeQuery};
 
-/// The daemon as its operators may use it.
+/// A daemon's operator routes.
 pub(super) struct Operations(pub(super) Exchange);
 
 impl HoldControl for Operations {
@@ -79,7 +79,7 @@ impl FleetControl for Operations {
     fn drain(&self, node: Option<String>) -> Answer<'_, DrainedNode> {
         Box::pin(async move {
             let request = self.0.post("/v1/nodes/drain", &DrainChoice { node })?;
-            // The daemon responds within its own `serve.drain`, which may exceed the usual timeout.
+            // The daemon responds within its own `serve.drain`, which may exceed the default timeout.
             let response = self.0.opened(request.send().await).await?;
             self.0.read::<DrainedNode>(response).await
         })
@@ -111,7 +111,7 @@ impl Upkeep for Operations {
                 if told.round.is_none() {
                     return Ok(told);
                 }
-                // It takes longer than a request may.
+                // The collection outlasts one request, so poll for the same round again.
                 request.round = told.round;
             }
         })

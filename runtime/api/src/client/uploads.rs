@@ -1,4 +1,4 @@
-//! Sends documents to a daemon.
+//! Uploads documents to a daemon.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -14,17 +14,17 @@ use reqwest::{Body, Method};
 use super::exchange::Exchange;
 use crate::wire::TAR;
 
-/// Where documents are sent to.
+/// The client's implementation of the upload port.
 pub(super) struct Archives(pub(super) Exchange);
 
 impl Uploads for Archives {
-    /// Documents may be large and the way to the daemon slow, so there is no limit in time but that of the connection.
+    /// Uploads have no overall timeout, because documents can be large and the network slow.
     fn take(&self, archive: BoxStream<'static, io::Result<Vec<u8>>>) -> Answer<'_, Upload> {
         Box::pin(async move {
             let unreadable = Arc::new(OnceLock::new());
             let noted = Arc::clone(&unreadable);
             let archive = archive.inspect_err(move |error| {
-                // The first one ends the archive.
+                // Only the first error matters, because it ends the archive.
                 let _ = noted.set(error.to_string());
             });
             let request = self.0.request(Method::POST, "/v1/uploads");

@@ -1,7 +1,7 @@
-//! A job as it goes on, over connections that may break.
+//! Streams a job's updates, reconnecting if the connection breaks.
 //!
-//! Each frame has a number, so a new connection begins behind the last one that was heard, and a watcher sees every frame
-//! once. Pieces of answers that were sent in between are lost; what they add up to stands in a later frame.
+//! Frames are numbered, so a new connection starts after the last frame received, and a watcher sees each frame exactly
+//! once. Partial model output that was sent in between is lost, but a later frame contains the complete response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +22,15 @@ use crate::wire::{
     DELAY_EVENT, Delay, END_EVENT, FRAME_EVENT, LAST_EVENT_ID, LIVE_EVENT, LivePiece, RowsQuery,
 };
 
-/// Wait before the first new connection; each further one waits twice as long.
+/// The delay before the first reconnection. It doubles with each further attempt.
 const WAIT: Duration = Duration::from_millis(100);
 
-/// Longest wait between two tries.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
-/// How long a daemon may be away that is started again.
+/// The time for which reconnection is attempted, which allows for a restart of the daemon.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Everything from a frame on, until the run of the job ends. Refused where the daemon does not let the watcher in.
+/// Streams a job's updates from `from_seq` until its run ends. Fails if the daemon rejects the request.
 pub(super) async fn updates(
     exchange: Exchange,
     job_id: JobId,
@@ -47,7 +46,7 @@ pub(super) async fn updates(
         wait: WAIT,
     };
     match watch.connect().await {
-        // It may be there in a moment.
+        // The stream retries transient errors.
         Err(problem) if is_passing(&problem) => {}
         connected => connected?,
     }
@@ -59,33 +58,30 @@ pub(super) async fn updates(
     })))
 }
 
-/// One watcher of one job.
+/// The state of one job's update stream, across connections.
 struct Watch {
     exchange: Exchange,
     job_id: JobId,
-    /// The first frame that was not heard yet.
+    /// The first frame that has not been received yet.
     next_seq: u64,
-    /// Whether a frame was heard.
     has_heard: bool,
-    /// Why the job waits, where that was told and no frame was heard since.
+    /// The reason why the job is delayed, if one was reported since the last frame.
     delay: Option<Delay>,
     stream: Option<Stream>,
-    /// Before the next connection; it begins anew with each event of a job that does not wait.
+    /// The delay before the next connection. Any event other than a delay notice resets it.
     wait: Duration,
 }
 
-/// What one connection brings.
+/// The result of connecting.
 enum Stream {
-    /// Events.
     Open(Box<Connection>),
-    /// Nothing: the job has ended, and all of it was heard.
+    /// The job has ended, and all its frames have been received.
     Over,
 }
 
-/// An answer that goes on.
+/// An open event stream and its parser.
 struct Connection {
     response: Response,
-    /// What was read of it.
     events: EventReader,
 }
 
@@ -119,7 +115,7 @@ impl Watch {
         }
     }
 
-    /// Asks for what follows.
+    /// Requests the events from the next frame on.
     async fn connect(&mut self) -> Result<(), UserError> {
         let from = Some(self.next_seq).filter(|_| !self.has_heard);
         let path = format!("/v1/jobs/{}/events", self.job_id);
@@ -137,7 +133,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Waits for a daemon that is away, and gives up where that takes too long.
+    /// Reconnects with exponential backoff, and gives up after [`PATIENCE`].
     async fn connect_again(&mut self) -> Result<(), UserError> {
         let job_id = self.job_id;
         let trying = async {
@@ -169,7 +165,8 @@ impl Watch {
         })
     }
 
-    /// What an event tells; nothing where it is one of a newer daemon, or a frame that was heard before.
+    /// Converts an event into an update. Returns `None` for an unknown kind, which a newer daemon may send, and for a
+    /// duplicate.
     fn update_of(&mut self, event: &Event) -> Result<Option<JobUpdate>, UserError> {
         Ok(match event.name.as_str() {
             FRAME_EVENT => self.frame(self.read(event)?)?,
@@ -187,7 +184,7 @@ impl Watch {
         serde_json::from_slice(&event.data).map_err(|error| self.exchange.not_understood(&error))
     }
 
-    /// Tells once why the job waits: each new connection is told it again.
+    /// Reports each reason for a delay once, although the daemon repeats it on every new connection.
     fn delay(&mut self, delay: Delay) -> Option<JobUpdate> {
         if self.delay.as_ref() == Some(&delay) {
             return None;
@@ -212,7 +209,7 @@ impl Watch {
     }
 }
 
-/// How a job stands of which nothing more is sent.
+/// Fetches the outcome of a job that has no more events.
 async fn end_of(exchange: &Exchange, job_id: JobId) -> Result<JobEnd, UserError> {
     let request = exchange.request(Method::GET, &format!("/v1/jobs/{job_id}"));
     let row = exchange.answer::<JobView>(request).await?.row;
@@ -225,7 +222,7 @@ async fn end_of(exchange: &Exchange, job_id: JobId) -> Result<JobEnd, UserError>
     })
 }
 
-/// The next event of a connection; nothing where it has ended without a last word.
+/// Returns the next event, or `None` if the stream ended without a final event.
 async fn next_event(exchange: &Exchange, connection: &mut Connection) -> Result<Option<Event>, UserError> {
     let Connection { response, events } = connection;
     loop {
@@ -240,8 +237,8 @@ async fn next_event(exchange: &Exchange, connection: &mut Connection) -> Result<
     }
 }
 
-/// Whether the daemon may answer in a moment: it is started again, has as many connections as it may, or is a node of a
-/// cluster that waits for its database or its lease.
+/// Whether an error is transient: the daemon is restarting, has reached its connection limit, or is a cluster node that
+/// waits for its database or its lease.
 fn is_passing(problem: &UserError) -> bool {
     [
         &codes::SERVER_AWAY,

@@ -4,24 +4,24 @@ use std::borrow::Cow;
 
 use anthill_contracts::ports::colony::PrivatePath;
 
-/// The words before the path in an error about one input of a job.
+/// The text before the path in an error about one input of a job.
 const INPUT: &str = "the input `";
 
-/// The words before the list of paths in an error about all inputs of a job.
+/// The text before the list of paths in an error about all inputs of a job.
 const INPUTS: &str = "no readable document in ";
 
 /// The author of a text, which decides how much of it is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// A user, a document or a model: only paths that no one would write are replaced.
+    /// A user, a document or a model. Only private paths that are too distinctive to occur by chance are replaced.
     User,
-    /// The daemon: all private paths are replaced, and the inputs that its errors name.
+    /// The daemon. All private paths are replaced, as are the inputs that its errors name.
     Daemon,
-    /// The daemon, about its machine: every absolute path is replaced.
+    /// The daemon, reporting on its machine. Every absolute path is replaced.
     Machine,
 }
 
-/// Returns the text with names in place of paths. Of several private paths that match, the longest applies.
+/// Replaces the paths in a text with names. If several private paths match, the longest wins.
 pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: Origin) -> Cow<'a, str> {
     let list_at = text.find(INPUTS).unwrap_or(text.len());
     let mut out = String::new();

@@ -1,11 +1,11 @@
-//! Connections: where callers come in, how many there are at once, and which one goes where there is no more room.
+//! Listeners, the connection limit, and the eviction of connections at that limit.
 //!
-//! A connection costs its client next to nothing, and one that sends a byte now and then holds its place until its time is
-//! over. So at the bound the one is closed that has been open for longest without a known caller. A caller with a key is
-//! known as soon as its request has come, and finds room however many others there are. Where all are known, connections
-//! without a request under way end: the programs of one tenant would else keep the others out, each with a connection on
-//! which it asks now and then. To refuse the newest one was rejected: a few hundred silent clients would keep all callers
-//! out. It is done only where every connection is at work.
+//! A connection costs its client almost nothing, and one that sends an occasional byte holds its slot until it times
+//! out. At the limit, the oldest unauthenticated connection is therefore closed. A caller with a key is authenticated
+//! as soon as its request arrives, so it gets a slot however many others there are. If all connections are
+//! authenticated, the idle ones are closed, because one tenant's programs could otherwise lock out the others with
+//! rarely used connections. The new connection is rejected only if all others are busy. Always rejecting it would let a
+//! few hundred silent clients lock out every caller.
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,34 +36,32 @@ use super::{HEAD_BYTES_MAX, HEADERS_MAX, ServerLimits};
 use crate::metrics;
 use crate::problem::Problem;
 
-/// Wait after a connection could not be accepted: out of file descriptors, for example, the next try would fail as fast.
+/// The delay after a failed accept. Without file descriptors, for example, an immediate retry would fail too.
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 
-/// How long a new connection waits for one to end that has no request under way; such a one ends at once.
+/// The time that a new connection waits for a slot. An idle connection closes at once, so this can be short.
 const ROOM_WAIT: Duration = Duration::from_millis(100);
 
-/// Where callers come in.
+/// A socket on which the server accepts connections.
 pub enum Listener {
-    /// An address. Its callers need a key, which crosses the network in the open.
+    /// Plain TCP. Callers need a key, which crosses the network unencrypted.
     Tcp(TcpListener),
-    /// An address whose connections are encrypted. Its callers need a key.
+    /// TCP with TLS. Callers need a key.
     Tls(TcpListener, ServerTls),
-    /// A socket in the file system. Its callers are known by their user, or by a key if they send one.
+    /// A Unix socket. Callers are identified by their user, or by a key if they send one.
     Unix(UnixListener),
 }
 
-/// What bytes come and go by.
+/// A bidirectional byte stream.
 trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// What answers requests.
 type HttpService = TowerToHyperService<Router>;
 
-/// A connection that was accepted.
+/// An accepted connection, before any TLS handshake.
 enum Accepted {
     Plain(Box<dyn ByteStream>),
-    /// It has to be encrypted first.
     Tls(TcpStream, ServerTls),
 }
 
@@ -72,7 +70,8 @@ impl Accepted {
         Self::Plain(Box::new(LingeringClose::new(stream)))
     }
 
-    /// Encrypts the connection where it has to be. A client that speaks plain HTTP there is told so by another service.
+    /// Performs the TLS handshake if the listener requires it. A client that sends plain HTTP instead gets a service
+    /// that only returns an error.
     async fn open(self, service: HttpService) -> io::Result<(Box<dyn ByteStream>, HttpService)> {
         let (stream, tls) = match self {
             Self::Plain(stream) => return Ok((stream, service)),
@@ -93,10 +92,10 @@ async fn demand_tls() -> Response {
     Problem::refused(StatusCode::BAD_REQUEST, message).with_status(StatusCode::BAD_REQUEST)
 }
 
-/// The other end of a connection, as every request on it has it.
+/// The remote end of a connection, which is attached to each of its requests.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
-    /// The user, where the system says it.
+    /// The user ID of a Unix socket's peer, if the system reports it.
     pub(super) user: Option<u32>,
     is_identified: Arc<AtomicBool>,
 }
@@ -109,14 +108,14 @@ impl Peer {
         }
     }
 
-    /// Its caller is known, so the connection is not closed for another one.
+    /// Marks the connection as authenticated, so that it is not evicted as an unauthenticated one.
     pub(super) fn identified(&self) {
         self.is_identified.store(true, Ordering::Relaxed);
     }
 }
 
 impl Listener {
-    /// The word of metrics.
+    /// Returns the value of the `listener` label in metrics.
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Tcp(_) | Self::Tls(..) => "http",
@@ -142,7 +141,7 @@ impl Listener {
 
 async fn accept_tcp(listener: &TcpListener) -> io::Result<TcpStream> {
     let (stream, _) = listener.accept().await?;
-    // Events are small and wanted at once. A client that is gone already is found when it is read.
+    // Events are small and must not be delayed. If the client is already gone, the next read reports it.
     let _ = stream.set_nodelay(true);
     Ok(stream)
 }
@@ -151,25 +150,25 @@ async fn accept_tcp(listener: &TcpListener) -> io::Result<TcpStream> {
 #[derive(Default)]
 struct OpenConnections {
     tasks: JoinSet<()>,
-    /// Those whose callers were not known when they were last looked at, the oldest first.
+    /// The connections that were unauthenticated when last checked, oldest first.
     strangers: VecDeque<(AbortHandle, Peer)>,
 }
 
 impl OpenConnections {
     fn insert(&mut self, serving: impl Future<Output = ()> + Send + 'static, peer: Peer) {
-        // What has ended or is known by now is taken out from time to time, so that the list stays short.
+        // Periodically remove closed and authenticated connections, so that the list stays short.
         if self.strangers.len() > 2 * self.tasks.len() {
             self.strangers.retain(is_stranger);
         }
         self.strangers.push_back((self.tasks.spawn(serving), peer));
     }
 
-    /// Closes the connection that has been open for longest without a known caller. Answers whether there was one.
+    /// Closes the oldest unauthenticated connection, and returns whether there was one.
     async fn close_stranger(&mut self) -> bool {
         while let Some(oldest) = self.strangers.pop_front() {
             if is_stranger(&oldest) {
                 oldest.0.abort();
-                // It ends at the next point at which it waits.
+                // The task ends at its next await point.
                 self.tasks.join_next().await;
                 return true;
             }
@@ -177,8 +176,8 @@ impl OpenConnections {
         false
     }
 
-    /// Has the connections end that have no request under way, and the others behind their answers. Answers whether one
-    /// did soon.
+    /// Asks idle connections to close now, and busy ones after their current response. Returns whether one closed
+    /// within [`ROOM_WAIT`].
     async fn close_idle(&mut self, room_wanted: &Notify) -> bool {
         room_wanted.notify_waiters();
         time::timeout(ROOM_WAIT, self.tasks.join_next()).await.is_ok()
@@ -189,22 +188,20 @@ fn is_stranger((task, peer): &(AbortHandle, Peer)) -> bool {
     !task.is_finished() && !peer.is_identified.load(Ordering::Relaxed)
 }
 
-/// What the connections of one listener need to be answered.
+/// Accepts and serves the connections of one listener.
 #[derive(Clone)]
 pub(super) struct Connections {
-    /// What answers them.
     pub(super) service: HttpService,
-    /// How many there may be, and for how long.
     pub(super) limits: ServerLimits,
     /// Changes when the server stops.
     pub(super) stopped: watch::Receiver<bool>,
-    /// Tells connections to go on with no further request.
+    /// Notifies connections to close after their current request.
     pub(super) room_wanted: Arc<Notify>,
 }
 
 impl Connections {
-    /// Accepts connections until the server stops, and then waits for those that are open. The listener stays in its place
-    /// meanwhile, where the next life of this task finds it.
+    /// Accepts connections until the server stops, and then waits for the open ones. The listener stays in `place`
+    /// meanwhile, so that it survives a restart of this task.
     pub(super) async fn accept_all(mut self, place: Arc<Mutex<Option<Listener>>>) {
         let mut place = place.lock().await;
         let Some(listener) = &*place else { return };
@@ -242,7 +239,7 @@ impl Connections {
         }
     }
 
-    /// Answers the requests of one connection, one after the other.
+    /// Serves the requests of one connection sequentially.
     async fn serve(self, accepted: Accepted, peer: Peer) {
         let Self {
             service,
@@ -260,7 +257,7 @@ impl Connections {
                 debug!(%error, "a connection could not be encrypted");
                 return;
             }
-            // Its client has taken too long, and is told as little as one that sends no request.
+            // The handshake timed out. Close silently, as for a client that sends no request.
             Err(_) => return,
         };
         let with_peer = service_fn(move |mut request: Request<Incoming>| {
@@ -288,7 +285,7 @@ impl Connections {
             }
         };
         if let Err(error) = served {
-            // Clients come and go as they like, and so do those who try what happens.
+            // Disconnects and malformed probes are routine, so log only at debug level.
             debug!(%error, "a connection broke");
         }
     }

@@ -1,4 +1,4 @@
-//! Admits browsers to `/v1/chat` by their tokens and origins. Such a token opens no other route.
+//! Admits browsers to `/v1/chat` by their tokens and origins. Such a token is valid for no other route.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::redaction;
 use crate::route::JSON_BYTES_MAX;
 use crate::shares::Shares;
 
-/// The limits of one end user.
+/// The request limits of each end user.
 const REQUESTS_PER_SECOND_MAX: usize = 10;
 const REQUESTS_AT_ONCE_MAX: usize = 16;
 
@@ -34,7 +34,8 @@ struct Admission {
     server: Authentication,
     rates: LiveRates,
     under_way: Shares<Digest>,
-    /// The part of each tenant's share that browsers may take. The rest is for its API keys, which approve what browsers wait for.
+    /// The part of each tenant's concurrent requests that browsers may use. The rest is reserved for its API keys,
+    /// which approve the calls that browsers wait for.
     of_browsers: Shares,
 }
 
@@ -52,7 +53,8 @@ pub(super) fn router(server: Authentication) -> Router {
         .layer(middleware::from_fn(allow_browsers))
 }
 
-/// A preflight has no token, and no cookie counts here, so every page may ask. [`admit`] then compares its origin with the token's.
+/// Allows every origin in CORS, because a preflight has no token and cookies are not used. [`admit`] then compares the
+/// request's origin with the token's.
 async fn allow_browsers(request: Request, next: Next) -> Response {
     let mut response = if request.method() == Method::OPTIONS {
         let allowed = [
@@ -91,7 +93,7 @@ async fn admit(
     }
     let tenant = grant.issuer.acting_tenant();
     let user = Digest::of(format!("{tenant}/{:?}", grant.terms.settings.user).as_bytes());
-    // Responses are filtered for this caller.
+    // Responses are redacted for this caller.
     let caller = Caller {
         name: "the user".to_owned(),
         is_owner: false,
@@ -112,7 +114,7 @@ async fn admit(
         ))
         .with_status(StatusCode::TOO_MANY_REQUESTS));
     };
-    // The connection of a rejected request may be closed to make room.
+    // Mark the connection only now, so that the connection of a rejected request can still be evicted.
     request
         .extensions()
         .get::<Peer>()

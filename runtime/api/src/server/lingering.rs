@@ -1,11 +1,11 @@
-//! The end of a connection: at which its last answer arrives, or to which a client has brought it that reads no answer.
+//! A lingering close that delivers a connection's last response, and a timeout for clients that stop reading.
 //!
-//! A request may be refused before all of it has come. When a socket is closed with bytes in it that were never read, the
-//! system tells the other side that the connection broke, and the answer may be lost with it. So what a client is still
-//! sending is read and thrown away, for a bounded time.
+//! A request may be rejected before all of it has arrived. Closing a socket with unread bytes resets the connection,
+//! and the response may be lost with it. Whatever the client is still sending is therefore read and discarded, for a
+//! limited time.
 //!
-//! `hyper` limits how long a request may take to come, and not how long its answer may take to leave. A client that asks
-//! for a long one and reads nothing would keep it in memory, and its place among the connections, for ever.
+//! `hyper` limits the time to receive a request, but not the time to send its response. A client that requests a large
+//! one and reads nothing would otherwise hold its memory and a connection slot forever.
 
 use std::io;
 use std::pin::Pin;
@@ -15,28 +15,27 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{self, Sleep};
 
-/// Longest time for which a client is read that goes on sending behind the last answer.
+/// The maximum time for which a client's data is discarded after the last response.
 const SENDING_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Longest time for which a client may take nothing of what is written to it.
+/// The maximum time for which a write may be blocked because the client does not read.
 const READING_TIME_MAX: Duration = Duration::from_mins(1);
 
-/// Bytes that are thrown away at once.
 const WINDOW_BYTES: usize = 8 * 1024;
 
-/// A connection that ends in this way. It lies below TLS, so that what counts is what the client has really taken.
+/// A stream with a lingering close and a write timeout. It sits below TLS, so that it sees what the client has really
+/// read.
 pub(super) struct LingeringClose<S> {
     stream: S,
-    /// Since when nothing more is written, and until when the client may go on.
+    /// The deadline for lingering, set once the write side has been shut down.
     closing: Option<Pin<Box<Sleep>>>,
-    /// Whether the client has sent something since then.
+    /// Whether the client has sent anything since the shutdown.
     is_sending: bool,
-    /// Until when the client must take something; nothing where there is room for more.
+    /// The deadline for the client to read something, set while writes are blocked.
     reading: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> LingeringClose<S> {
-    /// Over an open connection.
     pub(super) const fn new(stream: S) -> Self {
         Self {
             stream,
@@ -46,7 +45,7 @@ impl<S> LingeringClose<S> {
         }
     }
 
-    /// What came of a write, or an error where the client has taken nothing for too long.
+    /// Passes a write's result through, or fails if writes have been blocked for too long.
     fn in_time(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.reading = None;
@@ -101,7 +100,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
         let closing = this
             .closing
             .get_or_insert_with(|| Box::pin(time::sleep(SENDING_TIME_MAX)));
-        // Asked first: a client that sends without a pause would keep this from ever looking at the time.
+        // Check the deadline first, because a client that sends continuously could otherwise prevent the check forever.
         if closing.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Ok(()));
         }
@@ -111,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
             match Pin::new(&mut this.stream).poll_read(cx, &mut read) {
                 Poll::Ready(Ok(())) if !read.filled().is_empty() => this.is_sending = true,
                 Poll::Pending if this.is_sending => return Poll::Pending,
-                // The client has closed its side or is gone, or nothing is on its way that could be lost.
+                // The client has closed its side or is gone, or it is not sending, so the response cannot be lost.
                 Poll::Ready(_) | Poll::Pending => return Poll::Ready(Ok(())),
             }
         }

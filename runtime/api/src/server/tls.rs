@@ -1,7 +1,7 @@
-//! TLS: the certificate that callers are shown, and connections that are encrypted with it.
+//! TLS for the server: its certificate and the handshake.
 //!
-//! `rustls` with `ring`, in the versions 1.2 and 1.3. A certificate is replaced while the server runs; what is connected
-//! goes on with the one that it was shown. ALPN offers what the server speaks, which is HTTP/1.1.
+//! It uses `rustls` with `ring`, for TLS 1.2 and 1.3. The certificate can be replaced while the server runs, which does
+//! not affect existing connections. ALPN offers only HTTP/1.1.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,27 +22,24 @@ use tokio_rustls::server::TlsStream;
 
 use crate::metrics;
 
-/// The one protocol that is offered.
+/// The only protocol that ALPN offers.
 const HTTP_1_1: &[u8] = b"http/1.1";
 
-/// Why a certificate cannot be used with a key.
+/// An error in loading a certificate and its key.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// The first text holds none.
     #[error("the certificate file contains no PEM certificate")]
     NoCertificate,
-    /// The second text holds none.
     #[error("the key file contains no unencrypted PEM key")]
     NoKey,
-    /// They are not a pair.
     #[error("the key does not match the certificate")]
     OtherKey,
-    /// One of them is damaged, or of a kind that is not supported.
+    /// The certificate or the key is malformed, or of an unsupported kind.
     #[error(transparent)]
     Unusable(#[from] rustls::Error),
 }
 
-/// A certificate with its key.
+/// A certificate chain with its private key.
 #[derive(Debug, Clone)]
 pub struct Certificate {
     signed: Arc<CertifiedKey>,
@@ -50,7 +47,7 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Reads a certificate, with those behind it that lead to its authority, and its key. Both are PEM.
+    /// Parses a certificate chain, leaf first, and its key. Both are PEM.
     pub fn read(certificates: &[u8], key: &[u8]) -> Result<Self, CertificateError> {
         let chain = CertificateDer::pem_slice_iter(certificates).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|_| CertificateError::NoCertificate)?;
@@ -67,14 +64,13 @@ impl Certificate {
         })
     }
 
-    /// When it ends.
     pub const fn ends(&self) -> Timestamp {
         self.ends
     }
 }
 
-/// When a certificate ends. `rustls` does not hand out what it reads of one, but says when it ended where it refuses one
-/// for that. So it is asked whether the certificate holds at the end of all time.
+/// Returns a certificate's expiry time. `rustls` does not expose the parsed fields, but reports the expiry when it
+/// rejects an expired certificate, so this verifies it at the latest possible time.
 fn end_of(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
     let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
@@ -89,7 +85,7 @@ fn end_of(certificate: &CertificateDer<'_>) -> Result<Timestamp, rustls::Error> 
     }
 }
 
-/// The certificate that is shown to callers now.
+/// The certificate that is currently presented to clients.
 #[derive(Debug)]
 struct Shown(Mutex<Certificate>);
 
@@ -105,7 +101,7 @@ impl ResolvesServerCert for Shown {
     }
 }
 
-/// How a server encrypts. Clones show the same certificate.
+/// A server's TLS configuration. Clones share the certificate.
 #[derive(Clone)]
 pub struct ServerTls {
     shown: Arc<Shown>,
@@ -113,7 +109,6 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
-    /// With this certificate.
     pub fn new(certificate: Certificate) -> Self {
         tell_end(&certificate);
         let shown = Arc::new(Shown(Mutex::new(certificate)));
@@ -129,12 +124,12 @@ impl ServerTls {
         }
     }
 
-    /// When the certificate ends.
+    /// Returns the current certificate's expiry time.
     pub fn ends(&self) -> Timestamp {
         self.shown.now().ends
     }
 
-    /// Shows this certificate from now on. Answers whether it is another one.
+    /// Replaces the certificate, and returns whether the new one differs.
     pub fn renew(&self, certificate: Certificate) -> bool {
         tell_end(&certificate);
         let mut shown = self.shown.now();
@@ -143,7 +138,7 @@ impl ServerTls {
         is_other
     }
 
-    /// Agrees with a client on how its connection is encrypted.
+    /// Performs the TLS handshake with a client.
     pub(super) async fn accept<S>(&self, stream: S) -> io::Result<TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -157,8 +152,8 @@ fn tell_end(certificate: &Certificate) {
     ::metrics::gauge!(metrics::CERTIFICATE_END).set(seconds as f64);
 }
 
-/// Waits for the first byte of a client, and says whether that begins a request in plain HTTP. What begins a handshake is no
-/// letter.
+/// Waits for a client's first byte, and returns whether it starts a plain HTTP request. The first byte of a TLS
+/// handshake is never a letter.
 pub(super) async fn speaks_plainly(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     stream.peek(&mut first).await?;

@@ -1,4 +1,4 @@
-//! Checks on a brief: its contract, its lengths, and every quotation at its place.
+//! Checks of a brief: its contract, its length limits, and every quotation against its source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::brief::{Brief, Citation, Claim};
 use crate::compose::{TITLE_CHARS_MAX, word_count};
 use crate::limits::Limits;
 
-/// Checks a brief against the question, what was asked of it, and its sources.
+/// Checks a brief against the question, the output limits and its sources.
 pub fn check_brief(brief: &Brief, question: &str, output: &Limits, sources: &dyn Sources) -> Verdict {
     let mut check = Check {
         brief,
@@ -35,7 +35,7 @@ pub fn check_brief(brief: &Brief, question: &str, output: &Limits, sources: &dyn
     check.flaws.verdict(claims(brief).count(), verified)
 }
 
-/// Every claim with where it stands.
+/// Iterates over the claims, each with its JSON path in the brief.
 fn claims(brief: &Brief) -> impl Iterator<Item = (String, &Claim)> {
     brief
         .sections
@@ -50,12 +50,13 @@ fn claims(brief: &Brief) -> impl Iterator<Item = (String, &Claim)> {
 struct Check<'a> {
     brief: &'a Brief,
     flaws: Flaws,
-    /// The path of each citation, and whether it stands.
+    /// For each citation number, the document's path and whether the quotation was verified.
     standing: BTreeMap<u32, (&'a str, bool)>,
 }
 
 impl<'a> Check<'a> {
-    /// Numbers from 1 without gaps, each place once, and every quotation in its file.
+    /// Checks that citations are numbered from 1 without gaps, that no range repeats, and that every quotation matches
+    /// its file.
     fn citations(&mut self, sources: &dyn Sources) {
         let mut places = BTreeSet::new();
         for (index, citation) in self.brief.citations.iter().enumerate() {
@@ -97,7 +98,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Every claim says something, once, and is backed. Returns how many stand.
+    /// Checks that every claim is non-empty, unique and backed by citations. Returns the number of verified claims.
     fn claims(&mut self) -> usize {
         let mut verified = 0;
         let mut seen = BTreeSet::new();
@@ -139,7 +140,7 @@ impl<'a> Check<'a> {
         stands
     }
 
-    /// Citations are numbered in order of first use, and none is there for show.
+    /// Checks that citations are numbered in order of first use, and that all are used.
     fn order_of_numbers(&mut self) {
         let mut used = BTreeSet::new();
         let mut next = 1;
@@ -207,7 +208,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A claim counts for the document that it cites first; what else backs it is no contribution of its own.
+    /// Counts each claim for the document that it cites first. Further citations do not count.
     fn claims_per_document(&self) -> BTreeMap<&'a str, usize> {
         let mut counts = BTreeMap::new();
         for (_, claim) in claims(self.brief) {
@@ -222,7 +223,7 @@ impl<'a> Check<'a> {
         counts
     }
 
-    /// A document is not both used and listed as unused, and each is listed once.
+    /// Checks that no document in the unused list is cited or listed twice.
     fn left_over(&mut self) {
         let cited: BTreeSet<&str> = self
             .brief

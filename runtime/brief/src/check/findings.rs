@@ -1,4 +1,4 @@
-//! Checks on what a reader reports (contract `findings`).
+//! Checks of a reader's report (contract `findings`).
 
 use std::collections::BTreeSet;
 
@@ -14,18 +14,17 @@ use super::{Flaws, weighed};
 use crate::brief::{Findings, Quote};
 use crate::compose::missing_quote;
 
-/// What a reader's report is held to.
+/// The requirements for a reader's report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FindingsRule<'a> {
-    /// The document that was read; quotations from any other are refused. Nothing where any may be quoted.
+    /// The document that was read; quotations from any other are rejected. `None` allows any document.
     pub path: Option<&'a str>,
-    /// Most claims.
     pub claims_max: u32,
-    /// What its score is measured by, beyond how much of it stands.
+    /// The content that the report is scored against, in addition to its share of verified claims.
     pub wanted: Option<&'a Wanted>,
 }
 
-/// Checks a report against its sources. A report without claims is in order: its document answers nothing.
+/// Checks a report against its sources. A report without claims is valid: its document does not answer the question.
 pub fn check_findings(findings: &Findings, rule: FindingsRule<'_>, sources: &dyn Sources) -> Verdict {
     let mut flaws = Flaws::default();
     flaws.bound("claims", findings.claims.len(), rule.claims_max);
@@ -81,7 +80,7 @@ fn quote_flaw(
         place: stated,
         quote: &quote.quote,
     };
-    // A report does not say how its file is encoded; a brief does, and is held to it.
+    // A report does not state its file's encoding, so any is accepted. A brief does, and is checked against it.
     let (reason, detail) = quotes::flaw(&claimed, Encoding::ALL, sources)?;
     Some((reason, format!("{place}: {detail}")))
 }

@@ -1,9 +1,9 @@
-//! How good a report is that nothing is wrong with: what its verified claims say of what was wanted.
+//! The quality score of a valid report: how much of the wanted content its verified claims cover.
 //!
-//! Where answers of a document are known beforehand, they are looked for in the claims: how many are found counts for
-//! more than how many claims hold none, by the F-measure with beta 2 (van Rijsbergen 1979). Where nothing is known, the
-//! share of the question's words that the quotations cover must do. Both are measured on what stands in the sources and
-//! never on what the agent says of itself; agents that read are compared by this and by nothing else.
+//! If a document's answers are known in advance, the claims are searched for them and scored by the F-measure with beta
+//! 2 (van Rijsbergen 1979), which favours recall over precision. Otherwise the score is the share of the question's
+//! words that the quotations cover. Both use only text from the sources, never the agent's self-assessment. Readers are
+//! compared by this score alone.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,13 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_text::overlap::words;
 use anthill_text::word::compared;
 
-/// Words of questions that ask and name nothing.
+/// Question words and other stop words, which carry no content.
 const ASKING: [&str; 22] = [
     "and", "are", "can", "did", "does", "for", "from", "had", "has", "have", "how", "the", "this", "was",
     "were", "what", "when", "where", "which", "who", "why", "with",
 ];
 
-/// What a report is measured by.
+/// The content that a report is scored against: the question's words and any known answers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
     question: BTreeSet<String>,
@@ -25,7 +25,7 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// What is wanted of a job's report on one document.
+    /// Builds the target for a job's report on one document.
     pub fn of(spec: &JobSpec, path: Option<&str>) -> Self {
         let known = spec.known_of(path).map(|quote| compared(quote));
         let mut question = words(&spec.goal);
@@ -36,8 +36,8 @@ impl Wanted {
         }
     }
 
-    /// How much of it these claims hold, 0 to 1; each claim is given by all the words that it quotes. `None` where nothing
-    /// tells.
+    /// Returns how much of the target the claims cover, from 0 to 1, or `None` if that cannot be measured. Each claim
+    /// is given as the text of all its quotations.
     pub fn share(&self, claims: &[String]) -> Option<f64> {
         if self.known.is_empty() {
             return self.covered(claims);
@@ -58,8 +58,10 @@ impl Wanted {
         Some(5.0 * precision * recall / (4.0 * precision + recall))
     }
 
-    /// A report without claims says that its document answers nothing. No check can tell whether that is so; taken for
-    /// right, it was the best that a reader could do, and finding nothing was what it learned.
+    /// Returns the share of the question's words that the claims contain.
+    ///
+    /// A report without claims gets no score, because no check can verify that its document answers nothing. If it
+    /// counted as correct, it would be the best possible result, and readers would learn to find nothing.
     fn covered(&self, claims: &[String]) -> Option<f64> {
         if self.question.is_empty() || claims.is_empty() {
             return None;

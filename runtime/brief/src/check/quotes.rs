@@ -1,4 +1,4 @@
-//! Whether a quotation stands at its place: the file's bytes against the quoted text.
+//! Verification of a quotation against the bytes of its source file.
 
 use anthill_contracts::job::document::{Encoding, Place};
 use anthill_contracts::job::extracted::Provenance;
@@ -9,14 +9,14 @@ use serde_json::json;
 
 use crate::compose::QUOTE_BYTES_MAX;
 
-/// A quotation with the place it claims.
+/// A quotation with the source range that it claims.
 pub(super) struct Claimed<'a> {
     pub(super) path: &'a str,
     pub(super) place: Place,
     pub(super) quote: &'a str,
 }
 
-/// Nothing where the quotation stands in one of these encodings; else what is wrong.
+/// Returns a violation unless the source range matches the quotation in one of `encodings`.
 pub(super) fn flaw(
     claimed: &Claimed<'_>,
     encodings: &[Encoding],
@@ -57,7 +57,7 @@ pub(super) fn flaw(
     }
 }
 
-/// Returns what is wrong with a citation's page, header or extracted text. A citation may omit any of them.
+/// Returns a violation if a citation's page, header or extracted text is wrong. A citation may omit any of them.
 pub(super) fn provenance_flaw(
     claimed: &Claimed<'_>,
     stated: &Provenance,
@@ -91,8 +91,8 @@ fn unreadable(error: &SourceError) -> (ReasonCode, String) {
     (reason, error.to_string())
 }
 
-/// Whether a path is one below the inputs: relative, without a step up, and not empty. The port refuses the rest
-/// too; a check that relies on it alone would say nothing about an artifact.
+/// Returns whether a path stays inside the inputs: it is non-empty, relative and has no `..`. The port also rejects
+/// other paths, but a check that relied on that alone would prove nothing about the artifact.
 pub(super) fn is_inside(path: &str) -> bool {
     let steps_up = path.split(['/', '\\']).any(|part| part == "..");
     !path.is_empty() && !path.starts_with(['/', '\\']) && !path.contains('\0') && !steps_up

@@ -1,4 +1,4 @@
-//! A reader's answer as findings whose quotations are placed, and the findings of all readers as one ranked list.
+//! Locates the quotations in a reader's response, and merges all readers' findings into one ranked list.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,19 +15,19 @@ use crate::answer::{ClaimAnswer, FindingsAnswer, QuoteAnswer};
 use crate::brief::{Brief, Finding, Findings, Quote};
 use crate::limits::Limits;
 
-/// Most quotations of one answer that are looked up; each costs a search through its document.
+/// Maximum number of quotations looked up per response. Each costs a search through its document.
 const QUOTES_MAX: usize = 256;
 
-/// Most bytes of a quotation: those of its place.
+/// Maximum size of a quotation's source range.
 pub(crate) const QUOTE_BYTES_MAX: u64 = PLACE_BYTES_MAX;
 
-/// Most findings that a writer is given.
+/// Maximum number of findings given to a writer.
 const SELECTED_MAX: usize = 4096;
 
-/// Places every quotation of an answer in its document; one that does not stand there has no place.
+/// Locates every quotation of a response in its document. A quotation that is not found has no range.
 ///
-/// `default_path` is the document of a quotation that names none. `passages` is the text that was read, and gives
-/// each finding its heading; without it findings have none.
+/// `default_path` is the document for quotations that name none. `passages` is the text that was read, from which each
+/// finding gets its heading; without it findings have none.
 pub fn findings(
     answer: FindingsAnswer,
     default_path: Option<&str>,
@@ -78,8 +78,8 @@ fn path_of<'a>(quote: &'a QuoteAnswer, default_path: Option<&'a str>) -> &'a str
     }
 }
 
-/// The path of the document that is meant, where the answer names it in another form. Where one document was given, a name
-/// that no file of the inputs has means this one: small models copy something that stands near it.
+/// Resolves the path that a response gives for a document. If the reader was given one document, a path that matches no
+/// input means that document, because small models copy nearby text as the path.
 fn meant(path: &str, default_path: Option<&str>, sources: &dyn Sources) -> Result<String, SourceError> {
     let Some(default) = default_path else {
         return sources.resolve(path);
@@ -89,7 +89,7 @@ fn meant(path: &str, default_path: Option<&str>, sources: &dyn Sources) -> Resul
     }
     let resolved = sources.resolve(path)?;
     match sources.bytes(&resolved, 0, 1) {
-        // Which files are inputs may be chosen by their names, and then most that are made up are outside.
+        // If inputs are selected by name, most invented paths count as outside the inputs.
         Err(SourceError::Missing { .. } | SourceError::Outside { .. } | SourceError::Unreadable { .. }) => {
             Ok(default.to_owned())
         }
@@ -129,8 +129,8 @@ fn placed(
             quote: located.quote,
             place: Some(located.place),
         }),
-        // A document that a model made up is a quotation that does not stand anywhere. Its name may be a folder's, or longer
-        // than any file's; whether a document that there was can still be read is looked at apart.
+        // A quotation from an invented document is simply not found. The path may name a folder, or be too long for a
+        // file. Whether a real document is still readable is checked separately.
         Ok(None)
         | Err(SourceError::Missing { .. } | SourceError::Outside { .. } | SourceError::Unreadable { .. }) => {
             Ok(unplaced(path, quote))
@@ -139,9 +139,9 @@ fn placed(
     }
 }
 
-/// Places a quotation of a whole passage at the passage's bytes, which saves a search through a long page.
+/// Locates a quotation of a whole passage at the passage's bytes, which saves a search through a long page.
 ///
-/// Only ASCII is taken, because the document's encoding is not known here.
+/// Only ASCII is accepted, because the document's encoding is not known here.
 fn whole_passage(quote: &QuoteAnswer, passages: &[Passage], sources: &dyn Sources) -> Option<Quote> {
     let start = quote.start?;
     let end = quote.end?;
@@ -161,8 +161,8 @@ fn whole_passage(quote: &QuoteAnswer, passages: &[Passage], sources: &dyn Source
     })
 }
 
-/// Looks where the answer says that the words stand: in a long document much cheaper than a search. Only white space
-/// may differ; anything else is left to the search.
+/// Tries the range that the response gives for a quotation, which in a long document is much cheaper than a search.
+/// Only whitespace may differ; anything else is left to the search.
 fn at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn Sources) -> Option<Quote> {
     let start = quote.start?;
     let end = quote.end?;
@@ -185,12 +185,11 @@ fn at_hint(quote: &QuoteAnswer, path: &str, sources: &dyn Sources) -> Option<Quo
     })
 }
 
-/// The findings of all readers as the numbered list that a writer works on: claims that say the same brought
-/// together, each document held to its share, the most relevant first. A finding counts for the document that it quotes
-/// first.
+/// Merges the findings of all readers into the numbered list for the writer, most relevant first. Duplicate claims are
+/// merged, and each document is limited to its share of claims. A finding counts for the document that it quotes first.
 ///
-/// Findings without a placed quotation are dropped. Equal findings rank by the words they share with the question,
-/// then by their rank within their document, so that every document speaks before one speaks twice.
+/// Findings without a located quotation are dropped. Ties are broken by the words shared with the question, then by
+/// rank within the document, so that every document contributes once before any contributes twice.
 pub fn select_findings(question: &str, findings: Vec<Findings>, output: &Limits) -> Vec<Finding> {
     let mut ranked = merged(findings);
     ranked.sort_by_cached_key(|(rank, finding)| {
@@ -220,7 +219,7 @@ pub fn select_findings(question: &str, findings: Vec<Findings>, output: &Limits)
     selected
 }
 
-/// Findings of the same words as one, each with its best rank within a document.
+/// Merges findings with the same text, and returns each with its best rank within a document.
 fn merged(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
     let mut merged: Vec<(usize, Finding)> = Vec::new();
     let mut known: BTreeMap<String, usize> = BTreeMap::new();
@@ -247,13 +246,13 @@ fn merged(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
     merged
 }
 
-/// The documents that an answer names, each once.
+/// Returns the paths of the documents that a response names.
 pub fn named_in(answer: &FindingsAnswer) -> BTreeSet<String> {
     let quotes = answer.claims.iter().flat_map(|claim| &claim.quotes);
     quotes.map(|quote| path_of(quote, None).to_owned()).collect()
 }
 
-/// The answer without what it quotes from these documents, and without the claims that rest on nothing else.
+/// Removes the quotations from the given documents, and the claims that have no others.
 pub fn without_quotes_of(mut answer: FindingsAnswer, paths: &BTreeSet<String>) -> FindingsAnswer {
     answer.claims.retain_mut(|claim| {
         let had_quotes = !claim.quotes.is_empty();
@@ -263,7 +262,7 @@ pub fn without_quotes_of(mut answer: FindingsAnswer, paths: &BTreeSet<String>) -
     answer
 }
 
-/// Drops what is quoted from documents that were set aside, and the claims that rest on nothing else.
+/// Removes the quotations from quarantined documents, and the claims that have no others.
 pub fn retain_known(findings: &mut Findings, coverage: &Coverage) {
     let is_aside = |quote: &Quote| coverage.set_aside.contains(&quote.path);
     findings.claims.retain_mut(|claim| {
@@ -273,7 +272,7 @@ pub fn retain_known(findings: &mut Findings, coverage: &Coverage) {
     });
 }
 
-/// The documents that findings quote, each once.
+/// Returns the paths of the documents in which the reports have located quotations.
 pub fn quoted_in<'a>(reports: impl IntoIterator<Item = &'a Findings>) -> BTreeSet<String> {
     let claims = reports.into_iter().flat_map(|report| &report.claims);
     let quotes = claims.flat_map(|claim| &claim.quotes);
@@ -281,7 +280,7 @@ pub fn quoted_in<'a>(reports: impl IntoIterator<Item = &'a Findings>) -> BTreeSe
     placed.map(|quote| quote.path.clone()).collect()
 }
 
-/// The claims of a brief with their quotations, in reading order; what a critic is asked about.
+/// Returns a brief's claims with their quotations, in reading order, for a critic to review.
 pub fn claims_of(brief: &Brief) -> Vec<Finding> {
     let by_number: BTreeMap<u32, Quote> = brief
         .citations

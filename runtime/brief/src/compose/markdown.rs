@@ -1,7 +1,7 @@
-//! A brief as a Markdown page for people.
+//! Renders a brief as Markdown.
 //!
-//! Claims, titles and quotations come from documents and models. Every character that Markdown or HTML could take for
-//! markup is escaped, so that no text can break the page or smuggle a link, an image or a script into it.
+//! Claims, titles and quotations come from documents and models. Every character that Markdown or HTML could interpret
+//! as markup is escaped, so that no text can break the page or inject a link, an image or a script.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use anthill_contracts::job::extracted::Provenance;
 use super::one_line;
 use crate::brief::{Brief, Citation};
 
-/// The page: the question, the sections with numbered citations, the sources, and what was left over.
+/// Renders the question, the sections with numbered citations, the sources, and the unused and unread documents.
 pub fn render_markdown(brief: &Brief) -> String {
     let mut page = format!("# {}\n", escape(&one_line(&brief.question)));
     if brief.sections.is_empty() {
@@ -99,12 +99,12 @@ fn source(page: &mut String, citation: &Citation) {
     }
 }
 
-/// A text as plain Markdown text on one line.
+/// Escapes a text as a single line of plain Markdown.
 fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 16);
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     for (position, character) in text.char_indices() {
-        // A number or a dash at the start of a line would open a list, an equals sign a heading.
+        // At the start of a line, a number or a dash would open a list, and an equals sign a heading.
         let opens_block = (position == 0 && matches!(character, '-' | '+' | '='))
             || (digits > 0 && position == digits && matches!(character, '.' | ')'));
         if opens_block || is_markup(character) {
@@ -122,7 +122,7 @@ const fn is_markup(character: char) -> bool {
     )
 }
 
-/// A path as code, between more backticks than it holds.
+/// Formats a path as a code span, delimited by more backticks than any run in it.
 fn code(path: &str) -> String {
     let path: String = path.chars().map(printable).collect();
     let longest = path
@@ -139,7 +139,7 @@ fn code(path: &str) -> String {
     format!("{ticks}{pad}{path}{pad}{ticks}")
 }
 
-/// Control characters and those that turn the direction of text would show something else than what stands there.
+/// Replaces control and bidirectional formatting characters, which could disguise the text.
 fn printable(character: char) -> char {
     let turns =
         matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}');

@@ -1,4 +1,4 @@
-//! Briefs: sections of claims, one numbered list of quotations, and what was left over.
+//! Assembles briefs: sections of claims, a numbered list of citations, and the unused and unread documents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,12 @@ use crate::answer::{OutlineAnswer, OutlineClaim};
 use crate::brief::{Brief, Citation, Claim, Finding, Findings, Quote, Section};
 use crate::limits::Limits;
 
-/// Most characters of a section's title.
 pub(crate) const TITLE_CHARS_MAX: usize = 200;
 
-/// The title of the section that takes what no other section has room for.
+/// The title of the section for documents that exceed the limit on sections.
 const REST_TITLE: &str = "Other documents";
 
-/// Numbers quotations in order of first use, each place once.
+/// Numbers quotations in order of first use, with one number per source range.
 struct Numbering<'a> {
     coverage: &'a Coverage,
     numbers: BTreeMap<(String, u64, u64), u32>,
@@ -34,7 +33,7 @@ impl<'a> Numbering<'a> {
         }
     }
 
-    /// The number of a quotation; nothing where it has no place in a document of the job.
+    /// Returns a quotation's number, or `None` if it is not located in one of the job's documents.
     fn cite(&mut self, quote: &Quote) -> Option<u32> {
         let place = quote.place?;
         let encoding = self.coverage.encoding(&quote.path)?;
@@ -57,7 +56,7 @@ impl<'a> Numbering<'a> {
         Some(number)
     }
 
-    /// The numbers of these quotations, each once, in their order.
+    /// Returns the distinct numbers of the quotations, in order.
     fn cite_all<'q>(&mut self, quotes: impl IntoIterator<Item = &'q Quote>) -> Vec<u32> {
         let mut numbers = Vec::new();
         for number in quotes.into_iter().filter_map(|quote| self.cite(quote)) {
@@ -98,10 +97,10 @@ impl<'a> Numbering<'a> {
     }
 }
 
-/// A brief from a writer's outline over numbered findings (number n is at index n - 1).
+/// Builds a brief from a writer's outline over numbered findings (number n is at index n - 1).
 ///
-/// Refused, with every flaw at once: a claim without findings, a number that no finding has, an outline that leaves
-/// all findings aside, and a brief of which no document could be read.
+/// Returns all violations at once if a claim has no findings or cites an unknown number, if the outline ignores all
+/// findings, or if no document could be read.
 pub fn brief_from_outline(
     question: &str,
     outline: &OutlineAnswer,
@@ -174,10 +173,10 @@ fn claim_from(
     })
 }
 
-/// A brief from the findings of one agent that worked with tools, a section for each document.
+/// Builds a brief, with one section per document, from the findings of a single agent that used tools.
 ///
-/// What is above the limits on claims and words is left out, the least relevant first. Refused, with every flaw at
-/// once: a claim without a quotation, a quotation without a place.
+/// Claims beyond the limits on claims and words are dropped, least relevant first. Returns all violations at once if a
+/// claim has no quotation or a quotation was not located.
 pub fn brief_from_findings(
     question: &str,
     findings: &Findings,
@@ -207,7 +206,7 @@ pub fn brief_from_findings(
     }
 }
 
-/// What to tell the author of a quotation that stands nowhere.
+/// Returns the feedback for a quotation that was not found.
 pub(crate) fn missing_quote(place: &str, quote: &Quote) -> String {
     let words: String = one_line(&quote.quote).chars().take(120).collect();
     if quote.path.is_empty() {
@@ -216,7 +215,8 @@ pub(crate) fn missing_quote(place: &str, quote: &Quote) -> String {
     format!("{place} was not found verbatim in `{}`: \"{words}\"", quote.path)
 }
 
-/// A brief without any model, from what readers have found so far: for a job whose writer has failed or not started.
+/// Builds a brief from the readers' findings so far, without a model. Used if the job's writer has failed or not
+/// started.
 pub fn partial_brief(question: &str, findings: Vec<Findings>, coverage: &Coverage, output: &Limits) -> Brief {
     let mut words_left = usize::try_from(output.words_max).unwrap_or(usize::MAX);
     let mut chosen = Vec::new();
@@ -236,7 +236,7 @@ pub fn partial_brief(question: &str, findings: Vec<Findings>, coverage: &Coverag
     by_document(question, &chosen, coverage, output)
 }
 
-/// Claims grouped by the document of their first quotation, in the order of the findings.
+/// Builds a brief whose claims are grouped by the document of their first quotation, in the order of the findings.
 fn by_document(question: &str, findings: &[Finding], coverage: &Coverage, output: &Limits) -> Brief {
     let mut grouped: Vec<(&str, Vec<&Finding>)> = Vec::new();
     let mut seen = BTreeSet::new();
@@ -283,7 +283,7 @@ fn cited_claim(finding: &Finding, numbering: &mut Numbering<'_>) -> Option<Claim
     (!citations.is_empty()).then_some(Claim { text, citations })
 }
 
-/// A path as a title; of a long one its end, which tells more.
+/// Turns a path into a title. A long path is truncated at the start, because its end is more informative.
 fn title(path: &str) -> String {
     let path = one_line(path);
     let surplus = path.chars().count().saturating_sub(TITLE_CHARS_MAX);
@@ -294,7 +294,7 @@ fn title(path: &str) -> String {
     format!("…{end}")
 }
 
-/// A job of which no document could be read has no answer, not an empty one.
+/// Returns a violation if no document could be read. Such a job has no answer, as opposed to an empty one.
 fn nothing_read(coverage: &Coverage) -> Option<Violation> {
     let documents = &coverage.listing.documents;
     let failed = coverage.failed.iter().map(|file| file.path.as_str());

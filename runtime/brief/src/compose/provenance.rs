@@ -14,7 +14,7 @@ pub fn with_provenance(mut brief: Brief, sources: &dyn Sources) -> Result<Brief,
         match sources.provenance(&citation.path, Place { start, end }) {
             Ok(provenance) => citation.provenance = provenance,
             Err(error @ SourceError::DescriptorsExhausted { .. }) => return Err(AgentFailure::from(&error)),
-            // The document has changed. The check of the brief reports that, and the brief is written without it.
+            // The document has changed. The brief is written without the provenance, and its check reports the change.
             Err(_) => {}
         }
     }

@@ -1,6 +1,6 @@
-//! Ranks the claims of all documents against each other, and drops those that are far behind the best.
+//! Ranks the claims of all documents against each other, and drops claims that score far below the best.
 //!
-//! A term weighs by its rarity in the whole corpus. Time is linear in the number of claims, apart from one sort.
+//! A term is weighted by its rarity in the whole corpus. Time is linear in the number of claims, apart from one sort.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,9 +12,10 @@ use crate::brief::Findings;
 const LEAD_CLAIMS: usize = 3;
 /// Minimum score of a leading claim, as a share of the best score.
 const LEAD_SHARE: f64 = 0.45;
-/// The same for any further claim.
+/// Minimum score of any further claim, as a share of the best score.
 const FURTHER_SHARE: f64 = 0.9;
-/// The same for a document's best claim if it covers the whole question: each of many contracts may have its own answer.
+/// Minimum share for a document's best claim if it covers the whole question, because each of many contracts may have
+/// its own answer.
 const COMPLETE_SHARE: f64 = 0.75;
 const COMPLETE: f64 = 0.95;
 /// Minimum coverage of any claim.
@@ -24,12 +25,12 @@ const LARGE_COVERAGE_MIN: f64 = 0.5;
 const LARGE_CORPUS: usize = 500;
 /// Score of a claim that a reading strategy chose, as a share of its document's best score.
 const INDIRECT_SHARE: f64 = 0.5;
-/// Factor for each better claim of the same document, if the question has several parts: it is broad and calls for several sources.
+/// Score factor applied once per better claim from the same document, if the question has several parts. Such a
+/// question is broad and calls for several sources.
 const SAME_DOCUMENT: f64 = 0.85;
 /// Maximum number of claims that are compared in search of distinct leading ones.
 const COMPARED_MAX: usize = 64;
 
-/// A claim with its score.
 struct Scored<'a> {
     report: usize,
     claim: usize,
@@ -39,9 +40,9 @@ struct Scored<'a> {
     is_indirect: bool,
 }
 
-/// Returns the findings with their relevance in the corpus, without those that are not worth a claim.
+/// Returns the findings with their relevance in the corpus, without the irrelevant ones.
 ///
-/// Reports of language models and answers to open questions are returned unchanged.
+/// A report is returned unchanged if it comes from a language model or the question is open.
 pub(crate) fn rank(reports: Vec<Report<Findings>>) -> Vec<Findings> {
     let claims = reports.iter().map(|report| {
         let texts = report.body.claims.iter().map(|claim| claim.text.as_str());
@@ -100,7 +101,7 @@ fn relevance(reports: &[(Option<&Evidence>, Vec<&str>)]) -> HashMap<(usize, usiz
     answered.flat_map(select).collect()
 }
 
-/// Selects among the claims that answer one part.
+/// Selects the claims to keep for one part of the question.
 fn select(mut claims: Vec<Scored<'_>>) -> Vec<((usize, usize), u32)> {
     claims.retain(|claim| claim.coverage >= COVERAGE_MIN);
     claims.sort_by(|one, other| other.score.total_cmp(&one.score));
@@ -140,7 +141,8 @@ fn select(mut claims: Vec<Scored<'_>>) -> Vec<((usize, usize), u32)> {
 #[derive(Default)]
 struct Corpus<'a> {
     passages: usize,
-    /// For each term, the passages that contain it, and those searched for it: languages stem a word differently.
+    /// For each term, the number of passages that contain it and the number searched for it. The latter varies by term,
+    /// because languages stem a word differently.
     terms: HashMap<&'a str, (usize, usize)>,
 }
 

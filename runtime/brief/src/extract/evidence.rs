@@ -1,4 +1,4 @@
-//! The data that the built-in reader adds to its claims, so that they can be ranked against those of other documents.
+//! The data that the built-in reader adds to its claims, so that they can be ranked against other documents' claims.
 //!
 //! A reader sees one document, and its work is reused by later jobs over other sets of documents. It therefore reports
 //! counts and matches, not final scores. Fractions are in thousandths.
@@ -6,7 +6,7 @@
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-/// A reader's claims with their evidence. `T` is the answer of a model or the findings made of it.
+/// A reader's claims with their evidence. `T` is a model's response, or the findings built from it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report<T> {
     #[serde(flatten)]
@@ -24,7 +24,6 @@ pub(crate) struct Report<T> {
 /// Term statistics of one document, and the match of each claim.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Evidence {
-    /// Number of passages.
     pub(super) passages: usize,
     /// The terms of each part of the question. An open question has no parts, and its claims keep their relevance.
     pub(super) parts: Vec<Vec<TermCount>>,
@@ -36,7 +35,7 @@ pub(crate) struct Evidence {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TermCount(pub(super) String, pub(super) u32, pub(super) usize);
 
-/// How a claim matches one part of the question.
+/// The match between a claim and one part of the question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Match {
     pub(super) part: usize,
@@ -44,7 +43,7 @@ pub(super) struct Match {
     pub(super) found: Vec<u32>,
     /// A factor for how much the claim looks like an answer.
     pub(super) form: u32,
-    /// Whether a reading strategy chose the claim, and the match is that of the document's best claim.
+    /// Whether a reading strategy chose the claim, in which case the match is copied from the document's best claim.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_indirect: bool,
 }
@@ -58,7 +57,7 @@ impl Evidence {
     }
 }
 
-/// Ignores a field of this name that a language model has made up.
+/// Deserializes the evidence, and ignores an invalid field of the same name that a language model has made up.
 fn if_valid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Evidence>, D::Error> {
     Ok(serde_json::from_value(Value::deserialize(deserializer)?).ok())
 }

@@ -22,11 +22,11 @@ const BRIDGE_BYTES_MAX: usize = 200;
 /// Maximum distance of a field from the sentence that it belongs to, in pieces.
 const FIELD_DISTANCE_MAX: usize = 4;
 
-/// A piece with its complements. All numbers are indexes into [`Text::pieces`].
+/// A piece with the neighboring pieces that complete it. All numbers are indexes into [`Text::pieces`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Excerpt {
     pub(super) main: usize,
-    /// The sentence before the main one, if that refers back to it.
+    /// The preceding sentence, if the main piece refers back to it.
     pub(super) antecedent: Option<usize>,
     /// The pieces directly after the main one.
     pub(super) sequel: Range<usize>,
@@ -39,7 +39,7 @@ pub(super) struct Excerpt {
 }
 
 impl Excerpt {
-    /// Returns a piece on its own.
+    /// Returns an excerpt of a single piece.
     pub(super) const fn bare(main: usize) -> Self {
         Self {
             main,
@@ -51,7 +51,7 @@ impl Excerpt {
         }
     }
 
-    /// Returns a piece with its complements.
+    /// Returns an excerpt of a piece and the neighbors that complete it.
     pub(super) fn around(main: usize, text: &Text<'_>) -> Self {
         let pieces = &text.pieces;
         if !matches!(pieces[main].kind, Kind::Sentence(_) | Kind::Fragment) {
@@ -88,7 +88,7 @@ impl Excerpt {
         sequel.fold(Hits::default(), |hits, piece| hits | piece.hits)
     }
 
-    /// Returns the text of the claim. A piece that does not name its subject gets its label or heading in front.
+    /// Returns the text of the claim. A piece that does not name its subject is prefixed with its label or heading.
     pub(super) fn wording(&self, text: &Text<'_>) -> String {
         let main = &text.pieces[self.main];
         let section = &text.sections[main.section];
@@ -205,7 +205,7 @@ fn field(main: usize, pieces: &[Piece<'_>]) -> Option<usize> {
     fields.min_by_key(|index| index.abs_diff(main))
 }
 
-/// Quotes a passage from one piece to another. Offsets in the file are known for a whole passage, or one without markup.
+/// Quotes a passage from one piece to another. File offsets are known only for a whole passage, or one without markup.
 fn quote(first: &Piece<'_>, last: &Piece<'_>) -> QuoteAnswer {
     let passage = first.passage;
     let is_verbatim = passage.end.checked_sub(passage.start) == Some(passage.text.len() as u64);

@@ -1,16 +1,16 @@
-//! An opinion on claims: each must share its subject with its quotations.
+//! The built-in review of claims: each must share its terms with its quotations.
 
 use anthill_contracts::ports::model::OpinionAnswer;
 
 use super::words::{Language, head};
 use crate::brief::Finding;
 
-/// Share of a claim's terms that must stand in its quotations.
+/// Minimum share of a claim's terms that must appear in its quotations.
 const SHARED_MIN: f64 = 0.5;
 const REASONS_MAX: usize = 8;
 const SHOWN_BYTES_MAX: usize = 120;
 
-/// Accepts when every claim is carried by its quotations.
+/// Accepts the claims if each is supported by its quotations.
 pub(super) fn opinion(claims: &[Finding]) -> OpinionAnswer {
     let texts: Vec<&str> = claims.iter().map(|claim| claim.text.as_str()).collect();
     let language = Language::of(&texts.join("\n"));
@@ -32,7 +32,8 @@ fn is_carried(claim: &Finding, language: &Language) -> bool {
         .flat_map(|quote| language.terms(&quote.quote))
         .collect();
     let shared = terms.iter().filter(|term| quoted.contains(term)).count();
-    // A table row or a line of code is claimed with its header or heading, which may be longer than it is.
+    // The claim for a table row or a line of code includes its header or heading, which may be longer than the
+    // quotation.
     let is_labelled = quoted.iter().all(|term| terms.contains(term));
     shared > 0 && (is_labelled || shared as f64 >= SHARED_MIN * terms.len() as f64)
 }

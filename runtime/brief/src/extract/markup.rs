@@ -1,4 +1,4 @@
-//! Markup that is left in the text of passages: reStructuredText, and the admonitions and tabs of site generators.
+//! Removal of the markup that remains in passages: reStructuredText, and the admonitions and tabs of site generators.
 
 /// Directives whose argument is not part of the text.
 const SILENT: &str = "code-block code sourcecode highlight literalinclude include image figure toctree module \

@@ -24,20 +24,18 @@ const GAP_BYTES_MAX: u64 = 2048;
 /// One quotable unit.
 pub(super) struct Piece<'a> {
     pub(super) passage: &'a Passage,
-    /// Its range in the passage's text.
+    /// The range in the passage's text.
     pub(super) range: Range<usize>,
     pub(super) kind: Kind,
-    /// The text as a claim shows it.
+    /// The text as it appears in a claim.
     pub(super) text: String,
     pub(super) terms: Vec<String>,
     pub(super) hits: Hits,
-    /// The hits of its whole passage.
     pub(super) passage_hits: Hits,
-    /// Index of its section.
+    /// Index into [`Text::sections`].
     pub(super) section: usize,
 }
 
-/// The kind of a piece.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Kind {
     /// A sentence, and how well it reads on its own, from 0 to 1.
@@ -56,11 +54,10 @@ pub(super) enum Kind {
 pub(super) struct Section {
     pub(super) heading: String,
     pub(super) heading_hits: Hits,
-    /// The share of the heading's terms that the question has.
+    /// The share of the heading's terms that occur in the question.
     pub(super) heading_share: f64,
     /// The hits of the enclosing headings and the path.
     pub(super) outline_hits: Hits,
-    /// Whether it belongs to a changelog.
     pub(super) is_history: bool,
 }
 
@@ -124,7 +121,7 @@ impl<'a> Text<'a> {
         text
     }
 
-    /// Returns the hits of each passage, with those of its heading.
+    /// Returns the hits of each passage, including its heading's.
     pub(super) fn passage_hits(&self) -> impl Iterator<Item = Hits> {
         let passages = self.pieces.chunk_by(Piece::shares_passage);
         passages.map(|pieces| pieces[0].passage_hits | self.sections[pieces[0].section].heading_hits)
@@ -243,7 +240,8 @@ fn cells(row: &str) -> impl Iterator<Item = &str> {
         .chain(cells.map(|cell| cell.trim_matches(['|', ' '])))
 }
 
-/// Cuts a text that starts at `offset` into ranges of at most `chars_max` characters, at line ends or spaces if possible.
+/// Splits a text that starts at `offset` into ranges of at most `chars_max` characters, at line ends or spaces if
+/// possible.
 fn windows(text: &str, offset: usize, chars_max: usize) -> Vec<Range<usize>> {
     let mut ranges = Vec::new();
     let mut rest = text.trim_start();

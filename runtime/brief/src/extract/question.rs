@@ -1,4 +1,4 @@
-//! A question as search terms, and the terms of it that a text contains.
+//! Parses a question into search terms, and finds which of them a text contains.
 //!
 //! A question may ask several things. Each part is answered and ranked separately.
 
@@ -19,7 +19,6 @@ const WEAK: f64 = 0.4;
 /// Value of a synonym, relative to the word itself.
 const SYNONYM: f64 = 0.6;
 
-/// A parsed question.
 pub(super) struct Question {
     /// The distinct terms.
     pub(super) terms: Vec<Term>,
@@ -28,13 +27,12 @@ pub(super) struct Question {
     lookup: HashMap<String, Hits>,
 }
 
-/// One term of a question.
 pub(super) struct Term {
     pub(super) text: String,
     pub(super) is_weak: bool,
 }
 
-/// One thing that a question asks.
+/// One of the things that a question asks.
 pub(super) struct Part {
     /// Indexes into [`Question::terms`], in the order of the question.
     pub(super) terms: Vec<usize>,
@@ -91,7 +89,7 @@ impl Question {
         question
     }
 
-    /// Returns the index of a term, and adds the term if it is new and there is room.
+    /// Returns the index of a term, adding it if it is new. Returns `None` if that would exceed the limit.
     fn index_of(&mut self, text: String, language: &Language) -> Option<usize> {
         if let Some(index) = self.terms.iter().position(|term| term.text == text) {
             return Some(index);
@@ -109,13 +107,13 @@ impl Question {
         Some(index)
     }
 
-    /// Returns the question's terms among these.
+    /// Returns which of the question's terms occur in `terms`.
     pub(super) fn hits(&self, terms: &[String]) -> Hits {
         let found = terms.iter().filter_map(|term| self.lookup.get(term));
         found.copied().fold(Hits::default(), BitOr::bitor)
     }
 
-    /// Counts the terms that are the question's or their synonyms.
+    /// Counts the `terms` that are terms of the question or their synonyms.
     pub(super) fn count_in(&self, terms: &[String]) -> usize {
         terms
             .iter()
@@ -150,7 +148,7 @@ impl Hits {
         self.exact | self.synonym == 0
     }
 
-    /// Whether these include a term that the others lack.
+    /// Whether these hits include an exact term that `others` lacks.
     pub(super) const fn adds_to(self, others: Self) -> bool {
         self.exact & !others.exact != 0
     }

@@ -1,4 +1,4 @@
-//! Reading: the excerpts of some passages that answer a question best, with the evidence for ranking them.
+//! The built-in reader, which picks the excerpts that best answer a question, with the evidence for ranking them.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -20,11 +20,13 @@ use crate::answer::FindingsAnswer;
 const COMPARED_MAX: usize = 400;
 /// Number of excerpts that are compared for each claim that is wanted.
 const CANDIDATES_PER_CLAIM: usize = 8;
-/// Minimum coverage of a candidate by the weights of its own document. It is low, because those of the corpus differ.
+/// Minimum coverage of a candidate, using its own document's term weights. It is low, because the corpus weights
+/// differ.
 const COVERAGE_MIN: f64 = 0.2;
 /// Share of centrality in the score of the `blend` strategy.
 const CENTRALITY_SHARE: f64 = 0.1;
-/// Share of a heading's terms that the question must have for the `sections` strategy to look below it.
+/// Minimum share of a heading's terms that must occur in the question for the `sections` strategy to search its
+/// section.
 const HEADING_SHARE_MIN: f64 = 0.5;
 /// Amount of text from which the language is detected, in bytes.
 const SAMPLE_BYTES: usize = 16 * 1024;
@@ -73,7 +75,7 @@ pub(super) fn report(
     }
 }
 
-/// Returns the question with the start of the text.
+/// Returns the question and the start of the text, for language detection.
 fn sample(question: &str, passages: &[Passage]) -> String {
     let mut sample = format!("{question}\n");
     for passage in passages.iter().filter(|passage| !passage.structure.is_code) {
@@ -104,7 +106,7 @@ fn statistics(text: &Text<'_>, question: &Question) -> Evidence {
     }
 }
 
-/// Returns the matching excerpts, best first, and in the order of the text among equals.
+/// Returns the matching excerpts, best first. Ties stay in text order.
 fn candidates(text: &Text<'_>, question: &Question, evidence: &Evidence) -> Vec<Candidate> {
     let weigh = |TermCount(_, importance, with): &TermCount| weight(*importance, *with, evidence.passages);
     let weights: Vec<Vec<f64>> = evidence
@@ -127,7 +129,7 @@ fn candidates(text: &Text<'_>, question: &Question, evidence: &Evidence) -> Vec<
     candidates
 }
 
-/// Chooses the best excerpts that neither overlap nor repeat each other. The parts of the question take turns.
+/// Chooses the best excerpts that neither overlap nor repeat each other, alternating between the parts of the question.
 fn choose(
     mut candidates: Vec<Candidate>,
     text: &Text<'_>,
@@ -180,10 +182,10 @@ fn in_turns(candidates: Vec<Candidate>) -> Vec<Candidate> {
     numbered.into_iter().map(|(_, candidate)| candidate).collect()
 }
 
-/// Puts the sentence first that the strategy picks near the best match.
+/// Moves the sentence that the strategy picks near the best match to the front.
 ///
-/// The pick may share no word with the question, so it takes over the best match's evidence. It displaces only the last
-/// of the matches: a strategy that is tried on the wrong kind of document must not cost the answer.
+/// The pick may share no word with the question, so it inherits the best match's evidence. It displaces only the last
+/// of the matches, so that trying a strategy on the wrong kind of document does not lose the answer.
 fn apply_strategy(chosen: &mut Vec<Candidate>, text: &Text<'_>, strategy: Strategy, claims_max: usize) {
     let Some(best) = chosen.first().cloned() else {
         return;
@@ -223,7 +225,7 @@ fn apply_strategy(chosen: &mut Vec<Candidate>, text: &Text<'_>, strategy: Strate
     }
 }
 
-/// Answers an open question with the sentences that the strategy rates best.
+/// Builds the answer to an open question from the sentences that the strategy rates best.
 fn summary(text: &Text<'_>, strategy: Strategy, claims_max: usize) -> FindingsAnswer {
     let rated = by_merit(text, sentences_of(text), strategy.rank);
     let claim = |(index, merit): &(usize, f64)| Excerpt::bare(*index).claim(text, milli(*merit));
@@ -235,7 +237,7 @@ fn summary(text: &Text<'_>, strategy: Strategy, claims_max: usize) -> FindingsAn
     }
 }
 
-/// Returns the index and the shape of every sentence.
+/// Returns the index and the standalone score of every sentence.
 fn sentences_of(text: &Text<'_>) -> Vec<(usize, f64)> {
     let sentences = text
         .pieces
@@ -248,7 +250,7 @@ fn sentences_of(text: &Text<'_>) -> Vec<(usize, f64)> {
     sentences.collect()
 }
 
-/// Multiplies the shape of the first sentences by their merit, and sorts them best first.
+/// Multiplies the standalone scores of the first sentences by their merit, and sorts them best first.
 fn by_merit(text: &Text<'_>, mut sentences: Vec<(usize, f64)>, rank: Rank) -> Vec<(usize, f64)> {
     sentences.truncate(COMPARED_MAX);
     let indexes: Vec<usize> = sentences.iter().map(|(index, _)| *index).collect();
@@ -259,7 +261,7 @@ fn by_merit(text: &Text<'_>, mut sentences: Vec<(usize, f64)>, rank: Rank) -> Ve
     sentences
 }
 
-/// Rates pieces without regard to the question. The best one has 1.
+/// Rates pieces without regard to the question, with the best one at 1.
 fn merits(text: &Text<'_>, pieces: &[usize], rank: Rank) -> Vec<f64> {
     let terms: Vec<Vec<String>> = pieces
         .iter()
@@ -289,7 +291,7 @@ fn frequency(texts: &[Vec<String>]) -> Vec<f64> {
     means.into_iter().map(|mean| mean / top).collect()
 }
 
-/// The most central sentences of a text, in their order.
+/// Returns the most central sentences of a text, in their original order.
 pub(super) fn most_central(text: &str, wanted: usize) -> Vec<String> {
     let language = Language::of(text);
     let mut sentences: Vec<&str> = sentences::split(text)

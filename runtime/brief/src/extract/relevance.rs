@@ -11,7 +11,7 @@ use super::question::{Expects, Hits, Part, Question};
 use super::sentences::is_question;
 use super::words::{Language, document_terms, has_literal, is_literal};
 
-/// Value of a term by its place, relative to a term in the main piece.
+/// Value of a term by its location, relative to a term in the main piece.
 const IN_LABEL: f64 = 0.9;
 const IN_HEADING: f64 = 0.85;
 const IN_INTRODUCED: f64 = 0.8;
@@ -19,7 +19,7 @@ const IN_CONTINUATION: f64 = 0.5;
 const IN_OUTLINE: f64 = 0.45;
 const IN_PASSAGE: f64 = 0.4;
 
-/// A part with at least this many strong terms needs two of them.
+/// A part with at least this many strong terms needs two of them to match.
 const LONG_PART: usize = 3;
 /// Coverage that a text needs if it has no term of the other parts: "what keeps them there?" has its subject in another part.
 const WITHOUT_SUBJECT: f64 = 0.8;
@@ -34,7 +34,7 @@ const DENSITY_BONUS: f64 = 0.15;
 const VERB_BONUS: f64 = 0.35;
 /// Bonus for a flag, identifier or variable that is named after a term of the question.
 const NAME_BONUS: f64 = 0.2;
-/// Number of terms above which a piece matches by chance more easily, and the cost of each further such length.
+/// Number of terms above which a piece is more likely to match by chance, and the penalty for each further such length.
 const USUAL_TERMS: usize = 12;
 const LENGTH_COST: f64 = 0.1;
 

@@ -64,7 +64,7 @@ fn surroundings(found: &[Passage]) -> Vec<Value> {
     centers.into_iter().map(range).collect()
 }
 
-/// Returns the passages in the order of their documents, each once.
+/// Returns the distinct passages, sorted by path and offset.
 pub(super) fn in_order(found: &[Passage]) -> Vec<Passage> {
     let mut passages = found.to_vec();
     passages.sort_by(|one, other| (&one.path, one.start).cmp(&(&other.path, other.start)));

@@ -1,4 +1,4 @@
-//! Whether a text is a sentence, and how well it reads on its own.
+//! Sentence detection, and scoring of sentences as standalone claims.
 
 use anthill_text::{fold, script, sentence, word};
 use unicode_segmentation::UnicodeSegmentation as _;
@@ -8,17 +8,17 @@ use super::words::Language;
 pub(super) use anthill_text::sentence::split;
 
 const CHARS_MIN: usize = 25;
-/// What a character of a script without spaces counts against the least length: it says as much as several letters.
+/// Weight of a character from a script without spaces toward the minimum length. It carries as much as several letters.
 const UNSPACED_WEIGHT: usize = 3;
-/// A syllable of Korean is one character of two or three letters.
+/// Weight of a Korean syllable, which is one character made of two or three letters.
 const SYLLABLE_WEIGHT: usize = 2;
-/// Longest sentence that can stand as a claim, in characters.
+/// Maximum length of a sentence that can be a claim, in characters.
 pub(super) const CHARS_MAX: usize = 500;
 const WORDS_MIN: usize = 5;
-/// Words of a line without a full stop that still may be a sentence, such as an item of a list.
+/// Minimum number of words for a line without a full stop, such as a list item, to count as a sentence.
 const WORDS_MIN_UNFINISHED: usize = 8;
 
-/// How well a text stands alone as a claim, or nothing if it is no sentence.
+/// Scores how well a text works as a claim on its own, or returns `None` if it is not a sentence.
 pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
     let chars = text.chars().count();
     let unspaced = text.chars().filter(|letter| script::is_unspaced(*letter)).count();
@@ -37,7 +37,7 @@ pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
     let joined = format!(" {} ", words.join(" "));
     let mut function_words = words.iter().filter(|word| language.is_stop(word)).count();
     if unspaced * 2 > chars {
-        // Their particles are no words of their own.
+        // In these scripts, particles are not separate words.
         function_words += 1;
     }
     let mut shape = 1.0;
@@ -62,7 +62,7 @@ const fn is_korean(letter: char) -> bool {
     matches!(letter, '\u{ac00}'..='\u{d7a3}')
 }
 
-/// Phrases of licences, pages and forms.
+/// Boilerplate phrases from licences, web pages and forms.
 const BOILERPLATE: [&str; 8] = [
     " copyright ",
     " all rights reserved ",
@@ -74,7 +74,7 @@ const BOILERPLATE: [&str; 8] = [
     " edit this page ",
 ];
 
-/// Phrases that point to some other place of the text, or to the reader's way through it.
+/// Phrases that refer to other parts of the text, or guide the reader through it.
 const SIGNPOSTS: [&str; 24] = [
     " chapter ",
     " chapters ",
@@ -119,9 +119,9 @@ pub(super) fn refers_back(text: &str) -> bool {
     text.starts_with("For example") || OPENINGS.split(' ').any(|word| word.eq_ignore_ascii_case(first))
 }
 
-/// Mostly letters and spaces, and few of the characters that code and tables are made of.
+/// Whether a text is mostly letters and spaces, with few characters typical of code and tables.
 fn is_prose(text: &str, chars: usize) -> bool {
-    // Signs of vowels and tones are parts of letters.
+    // Vowel signs and tone marks count as letters.
     let letters = text
         .chars()
         .filter(|c| c.is_alphabetic() || script::is_unspaced(*c) || fold::is_part_of_letter(*c))
@@ -145,7 +145,7 @@ fn is_prose(text: &str, chars: usize) -> bool {
         && !text.contains("...  ")
 }
 
-/// Titles and menus begin nearly every word with a capital.
+/// Whether most words are capitalized, as in titles and menus.
 fn is_title(text: &str, words: usize) -> bool {
     let capitals = text
         .unicode_words()
@@ -154,7 +154,7 @@ fn is_title(text: &str, words: usize) -> bool {
     capitals * 10 >= words * 6
 }
 
-/// A sentence as a claim: without the marks of lists and footnotes around it, and ended.
+/// Turns a sentence into a claim: strips list markers and trailing punctuation, and ends it with a full stop.
 pub(super) fn as_claim(quote: &str) -> String {
     let joined = quote.split_whitespace().collect::<Vec<_>>().join(" ");
     let bullet = joined.strip_prefix(['-', '*', '+', '\u{2022}', '\u{2013}', '\u{2014}', '#', '>']);

@@ -1,4 +1,4 @@
-//! Similarity of texts: which state the same, and how central each is among the others.
+//! Text similarity: duplicate detection, and the centrality of each text among the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,18 +6,18 @@ use anthill_text::word::compared;
 
 use super::words::{Language, Vocabulary};
 
-/// Similarities below this are noise and no link.
+/// Similarities below this are noise and create no edge in the graph.
 const LINK_MIN: f64 = 0.08;
 const DAMPING: f64 = 0.85;
-/// Most rounds in which ranks are handed on.
+/// Maximum number of power iterations.
 const ROUNDS_MAX: usize = 40;
 const SETTLED: f64 = 1e-6;
-/// Cosine above which two texts state the same, unless their names or numbers differ.
+/// Minimum cosine at which two texts are duplicates, unless their names or numbers differ.
 const SAME: f64 = 0.72;
 /// Number of texts from which their language is detected.
 const SAMPLE_TEXTS: usize = 100;
 
-/// A text as weighted terms, sorted by term, of length one.
+/// A text as a unit vector of term weights, sorted by term.
 pub(super) type Vector = Vec<(u32, f64)>;
 
 /// Claims, prepared for comparison.
@@ -40,7 +40,7 @@ impl Similarity {
         }
     }
 
-    /// Whether two texts state the same.
+    /// Whether two texts are duplicates.
     pub(super) fn are_same(&self, one: usize, other: usize) -> bool {
         self.normalized[one] == self.normalized[other]
             || (self.specifics[one] == self.specifics[other]
@@ -71,7 +71,7 @@ fn specifics(text: &str, language: &Language) -> BTreeSet<String> {
         .collect()
 }
 
-/// Vectors by term frequency and rarity among these texts.
+/// Returns the TF-IDF vectors of the texts.
 pub(super) fn vectors(texts: &[Vec<String>]) -> Vec<Vector> {
     let mut vocabulary = Vocabulary::default();
     let bags: Vec<BTreeMap<u32, u32>> = texts.iter().map(|terms| vocabulary.bag(terms)).collect();
@@ -107,7 +107,7 @@ fn unit(mut vector: Vector) -> Vector {
     vector
 }
 
-/// How alike two vectors are, 0 to 1.
+/// Returns the cosine similarity, from 0 to 1.
 pub(super) fn cosine(a: &Vector, b: &Vector) -> f64 {
     let mut i = 0;
     let mut j = 0;
@@ -126,8 +126,8 @@ pub(super) fn cosine(a: &Vector, b: &Vector) -> f64 {
     sum
 }
 
-/// How central each text is among the others, the most central one being 1. Takes time by the square of their number;
-/// the caller bounds it.
+/// Returns the centrality of each text, with the most central one at 1. Time is quadratic; the caller limits their
+/// number.
 pub(super) fn centrality(vectors: &[Vector]) -> Vec<f64> {
     let count = vectors.len();
     if count == 0 {
@@ -151,7 +151,7 @@ pub(super) fn centrality(vectors: &[Vector]) -> Vec<f64> {
     ranks.into_iter().map(|rank| rank / top).collect()
 }
 
-/// Hands ranks on until they hardly change, within the bound on rounds.
+/// Applies `hand_on` repeatedly until the ranks converge or the iteration limit is reached.
 fn settled(mut ranks: Vec<f64>, hand_on: impl Fn(&[f64]) -> Vec<f64>) -> Vec<f64> {
     for _ in 0..ROUNDS_MAX {
         let next = hand_on(&ranks);

@@ -1,11 +1,11 @@
-//! Titles of sections, from headings and file names, for people.
+//! Readable section titles, derived from headings and file names.
 
 use std::collections::BTreeSet;
 
 use anthill_text::script;
 
 const TITLE_CHARS_MAX: usize = 80;
-/// Headings that say nothing without their document.
+/// Headings that are meaningless without their document.
 const GENERIC: [&str; 20] = [
     "introduction",
     "overview",
@@ -28,10 +28,10 @@ const GENERIC: [&str; 20] = [
     "faq",
     "abstract",
 ];
-/// File names that say nothing without their folder.
+/// File names that are meaningless without their folder.
 const GENERIC_FILES: [&str; 5] = ["index", "readme", "mod", "lib", "main"];
 
-/// A heading as a title, if it says something.
+/// Turns a heading into a title, unless it is generic, too short or too long.
 pub(super) fn of_heading(heading: &str) -> Option<String> {
     let text = heading.split_whitespace().collect::<Vec<_>>().join(" ");
     let text = text
@@ -44,7 +44,7 @@ pub(super) fn of_heading(heading: &str) -> Option<String> {
     (!generic && (chars_min..=TITLE_CHARS_MAX).contains(&chars)).then(|| capitalised(&text))
 }
 
-/// A path as a title: the file's name, or its folder's where the name says nothing.
+/// Turns a path into a title, using the file's name, or its folder's if the name is generic.
 pub(super) fn of_path(path: &str) -> String {
     let mut parts = path.rsplit('/').filter(|part| !part.is_empty());
     let file = parts.next().unwrap_or(path);
@@ -69,7 +69,7 @@ pub(super) fn of_path(path: &str) -> String {
     }
 }
 
-/// Numbers of chapters, such as `04` and `ch04`.
+/// Whether a word is a chapter number, such as `04` or `ch04`.
 fn is_number(word: &str) -> bool {
     let digits = word.trim_start_matches("chapter").trim_start_matches("ch");
     !digits.is_empty() && digits.chars().all(|c| c.is_ascii_digit())
@@ -83,7 +83,7 @@ fn capitalised(text: &str) -> String {
     }
 }
 
-/// The first of these titles that is not taken, or the first one with a number.
+/// Reserves and returns the first candidate that is not taken, or else the first candidate with a number appended.
 pub(super) fn unused(candidates: &[String], taken: &mut BTreeSet<String>) -> String {
     let first = candidates
         .first()

@@ -6,14 +6,14 @@ use anthill_text::script;
 pub(super) use anthill_text::word::Language;
 use unicode_segmentation::UnicodeSegmentation as _;
 
-/// Terms as numbers, for vectors.
+/// Assigns numbers to terms, for use in vectors.
 #[derive(Default)]
 pub(super) struct Vocabulary {
     numbers: HashMap<String, u32>,
 }
 
 impl Vocabulary {
-    /// How often each term occurs, by its number.
+    /// Counts the occurrences of each term, keyed by its number.
     pub(super) fn bag(&mut self, terms: &[String]) -> BTreeMap<u32, u32> {
         let mut bag = BTreeMap::new();
         for term in terms {
@@ -95,7 +95,7 @@ pub(super) fn has_literal(text: &str) -> bool {
     text.split_whitespace().any(is_literal)
 }
 
-/// The words of a question that say what it is about, as they stand, each once.
+/// Returns the distinct content words of a question, as written.
 pub(super) fn content_words(question: &str) -> Vec<String> {
     let language = Language::of(question);
     let mut seen = Vec::new();
@@ -114,7 +114,7 @@ pub(super) fn content_words(question: &str) -> Vec<String> {
             take(term, word);
         }
     }
-    // Scripts without spaces have no words to part; their terms are what is searched for.
+    // Scripts without spaces cannot be split into words, so their terms are searched for instead.
     for term in language.terms(question) {
         if term.contains(script::is_unspaced) {
             take(term.clone(), &term);
@@ -123,7 +123,7 @@ pub(super) fn content_words(question: &str) -> Vec<String> {
     words
 }
 
-/// The longest beginning of a text with at most this many bytes.
+/// Returns the longest prefix of a text with at most `bytes_max` bytes.
 pub(super) fn head(text: &str, bytes_max: usize) -> &str {
     &text[..text.floor_char_boundary(bytes_max)]
 }

@@ -1,4 +1,4 @@
-//! Writing: an outline of the findings, best first and without repetitions, in titled sections.
+//! The built-in writer, which arranges the findings into titled sections, best first and without duplicates.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,12 +12,11 @@ use crate::compose::{within, word_count};
 
 /// Maximum number of findings that are compared with each other.
 const CANDIDATES_MAX: usize = 400;
-/// Maximum number of findings behind one claim.
+/// Maximum number of findings that back one claim.
 const BACKING_MAX: usize = 3;
 /// Minimum relevance of a finding, as a share of the highest.
 const RELEVANCE_SHARE_MIN: f64 = 0.3;
 
-/// The limits of an outline.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
     pub(super) sections: usize,
@@ -25,13 +24,13 @@ pub(super) struct Room {
     pub(super) words: usize,
 }
 
-/// The findings worth a claim, best first, each with its number.
+/// The sufficiently relevant findings, best first, each with its number.
 struct Ranked<'a> {
     findings: Vec<(u32, &'a Finding)>,
     similarity: Similarity,
 }
 
-/// Returns an outline. It has a claim whenever there is a finding and room for one.
+/// Returns an outline. It has at least one claim if there is a finding and the limits allow any.
 pub(super) fn outline(findings: &[Finding], room: Room) -> OutlineAnswer {
     let ranked = Ranked::new(findings);
     let mut words_left = room.words;
@@ -134,7 +133,7 @@ impl<'a> Ranked<'a> {
             .collect()
     }
 
-    /// Returns a claim, backed by its own finding and by those of other documents that state the same.
+    /// Returns a claim, backed by its finding and by duplicates from other documents.
     fn claim(&self, position: usize, words_max: usize) -> OutlineClaim {
         let own = self.finding(position);
         let others = (0..self.findings.len()).filter(|other| {

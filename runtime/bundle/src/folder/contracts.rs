@@ -1,4 +1,4 @@
-//! The contracts of a bundle: JSON Schemas in `contracts/`, and the roles that name them.
+//! Reads the JSON Schemas in `contracts/`, and checks the roles' references to them.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn contracts_of(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize) {
-        // What a composer or a part of the program makes needs no schema: its author answers for it.
+        // The output of a composer or a native role needs no schema, because its code is responsible for it.
         let is_native = matches!(role.run, Run::Native(_));
         let output = (role.compose.is_none() && !is_native).then_some(&role.output);
         let named = output.map(|name| ("output", name));
@@ -82,7 +82,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Says that a contract is missing which is named on this line.
+    /// Reports that the contract named on `line` does not exist.
     pub(super) fn no_contract(&mut self, name: &str, line: usize) {
         let remedy = match name.strip_suffix(".json") {
             Some(name) => format!("use only its name: `{name}`"),
@@ -92,12 +92,12 @@ impl Reader<'_> {
     }
 }
 
-/// The line of JSON on which the value stands that an error names by its path, such as `/properties/name: ..`; from 1.
+/// Returns the 1-based line of the JSON value that an error such as `/properties/name: ..` refers to.
 fn line_at(text: &str, error: &str) -> usize {
     let path = error.split(": ").next().filter(|path| path.starts_with('/'));
     let mut at = 0;
     for key in path.into_iter().flat_map(|path| path.split('/').skip(1)) {
-        // An element of a list has no key to look for.
+        // An array element has no key to search for.
         at += text[at..].find(&format!("\"{key}\"")).unwrap_or_default();
     }
     text[..at].matches('\n').count() + 1

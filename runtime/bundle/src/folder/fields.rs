@@ -1,4 +1,4 @@
-//! The parts of a role that concern tables: the fields of its answer, and the columns that its prompt names.
+//! The table-related parts of a role: its output `fields`, and the columns that its prompt refers to.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use serde_json::{Map, Value, json};
 use super::{Reader, line_of};
 use crate::contract::Contract;
 
-/// The keywords of a field's schema. JSON Schema would ignore a misspelled one.
+/// The keywords allowed in a field's schema. JSON Schema itself would ignore a misspelled one.
 const KEYWORDS: &str = "type enum const description title default examples format pattern minLength maxLength minimum maximum exclusiveMinimum \
     exclusiveMaximum multipleOf items minItems maxItems uniqueItems properties required additionalProperties anyOf oneOf allOf not";
 
 impl Reader<'_> {
-    /// Gives a role the contract of its `fields`, and the columns of its prompt.
+    /// Derives a role's output contract from its `fields`, and its columns from its prompt.
     pub(super) fn fields(
         &mut self,
         name: &str,
@@ -53,7 +53,7 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the schema of an answer. `required` has the fields in the order of the file, which a JSON object loses.
+/// Returns the output schema. `required` lists the fields in file order, which a JSON object does not preserve.
 fn schema(fields: &Map<String, Value>, head: &str) -> Result<Arc<Value>, String> {
     let mut properties = Map::new();
     for (name, form) in fields {

@@ -1,4 +1,5 @@
-//! Resolves the tools of a role from `tools`, `disallowedTools` and `permission`, under the names that coding assistants use.
+//! Resolves a role's tools from `tools`, `disallowedTools` and `permission`, accepting the tool names that coding
+//! assistants use.
 //!
 //! A restriction that cannot be enforced, such as a path pattern or `ask`, withholds the whole tool.
 
@@ -21,8 +22,8 @@ use crate::written::{self, hint};
 /// The built-in tools that return the contents of files.
 const REVEALING: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search", "show_changes"];
 
-/// The tools of coding assistants that only run tests or fetch the output of a command. They grant nothing, and a role with `bash`
-/// does not miss them.
+/// The tools of coding assistants that only run tests or fetch the output of a command. They grant nothing, and a role
+/// with `bash` does not need them.
 const PARTS_OF_BASH: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
                              runtask runtests testfailure";
 
@@ -77,15 +78,15 @@ impl Reader<'_> {
         granted.into_iter().collect()
     }
 
-    /// Returns the names of the built-in tools and the bundle's own.
+    /// Returns the names of the built-in and bundle-defined tools.
     fn catalog(&self) -> BTreeSet<String> {
-        // An invalid tool file is reported on its own.
+        // An invalid tool file is reported separately.
         let own = self.named(TOOLS, ".toml").into_iter().map(|(_, name, _)| name);
         let others = self.known.tools.iter().chain(self.reading.bundle.tools.keys());
         others.cloned().chain(own).collect()
     }
 
-    /// Returns those of some built-in tools that exist and that no tool of the bundle replaces.
+    /// Filters `tools` to the built-in ones that exist and that the bundle does not override.
     fn built_in(&self, tools: &[&str]) -> Vec<String> {
         let exists = |tool: &&&str| self.known.tools.contains(**tool) && !self.is_own_tool(tool);
         tools
@@ -95,7 +96,8 @@ impl Reader<'_> {
             .collect()
     }
 
-    /// Returns the tools of MCP servers and skills that a name stands for: all of a server, one as Copilot writes it, or `Skill`.
+    /// Returns the MCP and skill tools that a name refers to: all tools of a server, one tool by its full or Copilot
+    /// name, or `Skill`.
     fn group(&self, name: &str) -> Vec<String> {
         let tools = self
             .reading
@@ -156,7 +158,7 @@ impl Reader<'_> {
             granted.extend(self.built_in(&DEFAULTS));
             granted.extend(self.group(SKILL).into_iter().filter(|tool| tool == READ_SKILL));
         }
-        // `search` and `*` cover more for an assistant than they do here.
+        // `search` and `*` cover more tools in a coding assistant than in anthill.
         let is_ours = |name: &String| name == EVERY_TOOL || catalog.contains(name);
         let is_foreign = file.is_agent_file() && (is_of_assistant || !listed.iter().all(is_ours));
         let mut unknown = Vec::new();
@@ -298,7 +300,8 @@ impl Reader<'_> {
         rules
     }
 
-    /// Returns the tools that the rules take from a role. A later rule can make an exception to a wildcard, but not to a name.
+    /// Returns the tools that the rules withhold from a role. A later rule can make an exception to a wildcard, but not
+    /// to a name.
     fn withheld(
         &mut self,
         file: &RoleFile<'_>,
@@ -337,7 +340,7 @@ impl Reader<'_> {
         &by_name | &by_wildcard
     }
 
-    /// Returns the tools that a name in a rule covers, in any letter case.
+    /// Returns the tools that a name in a rule covers, ignoring case.
     fn covered(&self, file: &RoleFile<'_>, name: &str) -> BTreeSet<String> {
         if self.is_own_tool(name) || (!file.is_agent_file() && self.known.tools.contains(name)) {
             return BTreeSet::from([name.to_owned()]);
@@ -372,7 +375,6 @@ impl Reader<'_> {
     }
 }
 
-/// The remedy for a path pattern.
 const PATTERN_REMEDY: &str =
     "remove the pattern, and select files with `include` and `exclude` in the job's `inputs`";
 
@@ -386,8 +388,8 @@ fn is_scope(pattern: &str) -> bool {
     !matches!(pattern.trim().trim_start_matches("./"), "" | "*" | "**" | "**/*")
 }
 
-/// Reads the forms of permissions: one effect, effects by tool and optionally by pattern, or a list of rules. In a map,
-/// wildcards apply first.
+/// Parses permissions in any of their forms: one effect, effects by tool and optionally by pattern, or a list of rules.
+/// In a map, wildcards apply first.
 fn permissions(value: &Value, line: usize) -> Option<Vec<Rule>> {
     let rule = |name: &str, pattern: &str, effect: &Value| Rule {
         name: name.to_owned(),

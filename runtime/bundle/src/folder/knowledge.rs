@@ -1,4 +1,4 @@
-//! The knowledge that a bundle brings: initial lessons, and the strategies of its roles.
+//! Reads a bundle's initial lessons, and checks its roles' strategies.
 
 use std::ops::RangeInclusive;
 
@@ -8,15 +8,15 @@ use super::{KNOWLEDGE, Reader};
 use crate::roles::{OPINION, is_told};
 use crate::written;
 
-/// How many ways of working a strategy may list.
+/// The allowed number of options in a strategy.
 const WAYS: RangeInclusive<usize> = 2..=16;
 
-/// Most lessons that a bundle may bring.
+/// Maximum number of initial lessons in a bundle.
 pub(super) const LESSONS_MAX: usize = 256;
 
 impl Reader<'_> {
-    /// The strategies of a role must say what can be tried, and reach who does the work; those of a composer are its
-    /// own affair.
+    /// Checks that each of a role's strategies lists its options and is passed to the agent. A composer's own
+    /// strategies are exempt.
     pub(super) fn strategies(&mut self, role: &RoleSpec, line: usize) {
         let mut strategies = role.strategies.iter();
         let is_listed = strategies.any(|strategy| self.reading.bundle.ways(strategy).is_some());
@@ -66,7 +66,7 @@ impl Reader<'_> {
     }
 }
 
-/// What to do about a role that is not told what was learned; nothing where it is.
+/// Returns a remedy if the role never receives the selected strategy.
 fn deaf(role: &RoleSpec) -> Option<&'static str> {
     if role.output == OPINION {
         return Some("remove `strategies`: they apply to workers, not critics");

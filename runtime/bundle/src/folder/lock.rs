@@ -1,4 +1,4 @@
-//! The lock file: each tool of the MCP servers as a person could review it, with its effect class.
+//! The MCP lock file, which records each server's tools and their effect classes for a person to review.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,19 +16,18 @@ pub const LOCK: &str = "mcp.lock.json";
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Lock {
-    /// The tools, by the names of their server and their own.
+    /// The tools, by server name and tool name.
     pub servers: BTreeMap<String, BTreeMap<String, LockedTool>>,
 }
 
-/// A locked tool.
+/// A tool as recorded in the lock file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LockedTool {
-    /// Its effect class, which a person may change.
+    /// The effect class, which a person may edit.
     pub effect: LockedEffect,
-    /// Its description.
     pub description: String,
-    /// JSON Schema of its arguments.
+    /// The JSON Schema of the arguments.
     pub arguments: Arc<Value>,
     /// Whether a model may repeat a write at once. A person may set it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -38,13 +37,11 @@ pub struct LockedTool {
     pub once: Vec<String>,
 }
 
-/// The effect classes that a tool of a server can have. The protocol has no idempotency key, so no write is ever resent.
+/// The effect classes that an MCP tool can have. The protocol has no idempotency key, so no write is ever resent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockedEffect {
-    /// Changes nothing.
     Read,
-    /// Writes.
     Irreversible,
 }
 
@@ -58,7 +55,7 @@ impl From<LockedEffect> for EffectClass {
 }
 
 impl LockedTool {
-    /// Locks a tool. An unchanged one keeps its class, and a server's hint never turns a write into a read.
+    /// Locks a tool. An unchanged tool keeps its effect class, and a server's hint never turns a write into a read.
     pub fn of(listed: ListedTool, earlier: Option<&Self>) -> Self {
         let effect = match earlier {
             Some(earlier)

@@ -1,8 +1,8 @@
-//! Valid names for roles and bundles whose files have display names, or none.
+//! Derives valid names for roles and bundles whose files have only display names, or none.
 
 use anthill_contracts::id::is_name;
 
-/// The name of a folder of agent files whose path yields none.
+/// The fallback name for a bundle without a manifest, if none can be derived from its path.
 pub(super) const BUNDLE_DEFAULT: &str = "agents";
 
 /// The endings that mark a file as an agent.
@@ -11,7 +11,6 @@ const AGENT_ENDINGS: [&str; 2] = [".agent.md", ".chatmode.md"];
 /// The names of the folders that hold agent files.
 pub(super) const AGENT_FOLDER_NAMES: [&str; 3] = ["agents", "agent", "chatmodes"];
 
-/// Maximum length of a name.
 const NAME_BYTES_MAX: usize = 63;
 
 /// Returns the name of a bundle without a manifest, from the absolute path of its folder or its only file. A project and
@@ -37,7 +36,8 @@ pub(super) fn role_name(declared: Option<&str>, stem: &str) -> String {
     valid.or_else(derived).unwrap_or_else(|| "agent".to_owned())
 }
 
-/// Returns names for a role whose name is taken: its file's, its own prefixed with its folder's, then numbered ones.
+/// Returns fallback names for a role whose name is taken: its file's stem, its name prefixed with its folder's, then
+/// numbered names.
 pub(super) fn alternatives<'a>(name: &'a str, path: &str) -> impl Iterator<Item = String> + 'a {
     let mut folders = path.rsplit('/').skip(1);
     let folder = folders.find(|folder| !AGENT_FOLDER_NAMES.contains(folder));

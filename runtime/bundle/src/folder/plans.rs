@@ -1,4 +1,4 @@
-//! The plans of a bundle: those in `plans/`, or those that follow from its roles.
+//! Reads a bundle's plans from `plans/`, or infers them from its roles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::join::{self, JOIN};
 use crate::roles::works;
 use crate::written::{self, Place};
 
-/// The plan of a bundle that brings none.
+/// The name of the plan that is inferred if the bundle defines none.
 const ONLY_PLAN: &str = "default";
 
 impl Reader<'_> {
@@ -44,7 +44,7 @@ impl Reader<'_> {
         }
         let plans = self.inferred_plans();
         let reading = &mut self.reading;
-        // Where a role could not be read, it is not known what follows.
+        // If a role could not be read, it is unknown whether a plan could be inferred.
         if plans.is_empty() && !reading.bundle.roles.is_empty() && !reading.is_partial {
             reading.warnings.push(Flaw {
                 file: format!("plans/{ONLY_PLAN}.toml"),
@@ -57,7 +57,7 @@ impl Reader<'_> {
         reading.bundle.plans = plans;
     }
 
-    /// Warns of each node that leaves out `review` although its role has checks, unless a `check` node runs them.
+    /// Warns about each node that omits `review` although its role has checks, unless a `check` node runs them.
     fn unreviewed(&mut self, plan: &Plan, written: &BTreeMap<String, (usize, bool)>) {
         for node in plan.iter() {
             let role = node.role.as_ref().filter(|role| {
@@ -81,7 +81,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns the one plan that follows from the roles or, for agent files, a plan for each role that can work alone.
+    /// Returns the single plan inferred from the roles or, for agent files, a plan for each role that can work alone.
     fn inferred_plans(&self) -> BTreeMap<String, Plan> {
         let roles = &self.reading.bundle.roles;
         let is_classic = self.layout.uses_roles_folder();
@@ -128,7 +128,7 @@ pub(super) fn usual(bundle: &Bundle) -> UsualPlan {
     }
 }
 
-/// Returns the line on which each node of a plan is named, and whether it sets `review`.
+/// Returns the line on which each node of a plan is defined, and whether it sets `review`.
 fn written_nodes(text: &str) -> BTreeMap<String, (usize, bool)> {
     #[derive(Deserialize)]
     struct Nodes {
@@ -148,15 +148,16 @@ fn written_nodes(text: &str) -> BTreeMap<String, (usize, bool)> {
     lines.collect()
 }
 
-/// What a role makes that works on one item each, where no other one works; no role would bring its outputs together.
+/// Returns the output contract of the only worker role if it works per item, in which case no role would merge its
+/// outputs.
 fn lone_reader(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<String> {
     let mut workers = roles.values().filter(|role| works(role));
     let only = workers.next().filter(|_| workers.next().is_none())?;
     (only.input == RoleInput::Item).then(|| only.output.clone())
 }
 
-/// The plan that follows from the roles alone: one works on the goal, the inputs or each document, and another one, if
-/// there is one, on what came of that. A role that only gives opinions on the work of others does not count.
+/// Infers a plan from the roles alone: one role works on the goal, the inputs or each document, and optionally a second
+/// one on its outputs. Critics are ignored.
 fn only_plan(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<Plan> {
     let workers = roles.iter().filter(|(_, role)| works(role));
     let (joining, working): (Vec<_>, Vec<_>) =
@@ -178,7 +179,7 @@ fn only_plan(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<Plan> {
         None => by(name, node(name, NodeKind::Agent, None)),
         Some(documents) => PlanNode {
             over: Some(documents.id.clone()),
-            // One document that cannot be read must not cost what the others say.
+            // One unreadable document must not cost the results of the others.
             optional: true,
             ..by(name, node(name, NodeKind::Map, Some(documents)))
         },

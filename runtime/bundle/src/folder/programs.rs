@@ -1,4 +1,4 @@
-//! The programs and native parts that roles, checks and tools name, and the files in `programs/`.
+//! Reads the files in `programs/`, and checks the programs and natives that roles, checks and tools refer to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether a program can be started: one of the bundle's files, or one that the machine has.
+    /// Checks a program's limits and permissions, and that it can be started from the bundle or from the machine.
     pub(super) fn program(&mut self, line: usize, program: &Program) {
         self.seconds_max(line, program.seconds_max);
         self.permits(line, program);
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
 
     /// Checks that the program and the bundle files of a command exist.
     pub(super) fn command(&mut self, line: usize, argv: &[String], readable: &[PathBuf]) {
-        // A script's file may also stand behind the program that reads it.
+        // The script may also be an argument of its interpreter.
         let missing = argv.iter().find(|word| {
             word.trim_start_matches("./").starts_with(&format!("{PROGRAMS}/"))
                 && self.own_file(word).is_none()
@@ -163,7 +163,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The file of the bundle that a word of a program names.
+    /// Returns the contents of the bundle file that a command-line argument names.
     fn own_file(&self, word: &str) -> Option<&'a [u8]> {
         let path = word.strip_prefix("./").unwrap_or(word);
         self.files.get(path).map(Vec::as_slice)
@@ -176,7 +176,7 @@ pub(super) fn is_host(host: &String) -> bool {
     url.is_ok_and(|url| page_url::refusal(&url, std::slice::from_ref(host)).is_none())
 }
 
-/// A limit on a program's silence that cannot be kept.
+/// Returns the role's `silence_seconds_max` if it is out of range or cannot be enforced.
 fn unkept_silence(own: &Own) -> Option<u32> {
     let of_checks = own.checks.iter().find_map(|check| match &check.0 {
         CheckSpec::Program(program) => program.silence_seconds_max,

@@ -11,10 +11,10 @@ use super::{Flaw, PROGRAMS, Reader, TOOLS, ToolFile};
 use crate::front_matter::CheckText;
 use crate::written;
 
-/// The path of the script among a bundle's programs.
+/// The path of the wrapper script among a bundle's programs.
 pub(super) const CALLER: &str = "programs/_anthill.py";
 
-/// The start of a comment with a line of a tool's definition.
+/// The prefix of a comment that holds one line of the tool's TOML definition.
 const SETTING: &str = "anthill:";
 
 /// Whether a file is `tools/NAME.py` and defines the function `NAME`.
@@ -31,7 +31,7 @@ fn source_of(bytes: &[u8]) -> String {
         .replace("\r\n", "\n")
 }
 
-/// Returns the lines of a tool's definition in a file's comments, each on its own line number.
+/// Extracts the tool's TOML definition from a file's comments, preserving line numbers.
 fn settings_of(source: &str) -> String {
     let setting = |line: &'_ str| {
         Some(
@@ -104,7 +104,7 @@ impl Reader<'_> {
         });
     }
 
-    /// Adds the script and these files to those that programs can read.
+    /// Adds the wrapper script and `more` to the files that programs can read.
     fn add_python_files(&mut self, more: impl IntoIterator<Item = (String, Blob)>) {
         let caller = (
             CALLER.to_owned(),

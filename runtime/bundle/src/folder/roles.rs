@@ -1,4 +1,4 @@
-//! The roles of a bundle: its own role files, and the agent files of coding assistants.
+//! Reads a bundle's roles, from anthill's role files and from the agent files of coding assistants.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use crate::roles::{OPINION, works};
 use crate::templates::{self, Slot};
 use crate::written::hint;
 
-/// The smallest `compact_tokens`; a summary of less saves nothing.
+/// The minimum `compact_tokens`. Summarizing fewer tokens saves nothing.
 const COMPACT_TOKENS_MIN: u32 = 500;
 
 /// Maximum number of restarts of a subtask.
 const RESTARTS_MAX: u32 = 8;
 
-/// Returns why a role cannot work in a child job.
+/// Returns the reason why a role cannot run in a child job.
 fn obstacle_to_spreading(role: &RoleSpec) -> Option<&'static str> {
     if role.run != Run::Model {
         Some("is not run by a model")
@@ -46,12 +46,12 @@ impl Reader<'_> {
     pub(super) fn roles(&mut self) {
         let files = self.files.iter();
         let mut files: Vec<_> = files.filter(|(path, _)| self.layout.is_role_file(path)).collect();
-        // Of two files with one name, the one nearer the top keeps it.
+        // If two files define the same name, the less deeply nested one keeps it.
         files.sort_by_key(|(path, _)| path.matches('/').count());
         for (path, bytes) in files {
             path.clone_into(&mut self.file);
             let Some(text) = self.text(bytes) else { continue };
-            // A prompt must not depend on how a checkout ends its lines.
+            // A prompt must not depend on the line endings of a checkout.
             let text = text.replace("\r\n", "\n").replace('\r', "\n");
             match front_matter::read(&text) {
                 Ok(file) if !self.defines_role(&file) => {}
@@ -278,7 +278,7 @@ impl Reader<'_> {
             let Some(text) = slot.text(role) else { continue };
             let before = match slot {
                 Slot::System => lines_before,
-                // The text of a block begins below its key.
+                // A multi-line block starts on the line below its key.
                 Slot::User => at("user") - usize::from(!text.contains('\n')),
                 Slot::Scope => at("scope") - 1,
             };
@@ -305,7 +305,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What roles say of each other.
+    /// Checks the references between roles: `takes`, `delegates`, `spread` and `opinion` checks.
     pub(super) fn references(&mut self) {
         let bundle = &self.reading.bundle;
         let mut flaws = Vec::new();

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use super::PROGRAMS;
 
-/// The extensions of scripts.
 const EXTENSIONS: &str = "py sh bash zsh js mjs cjs ts mts rb pl php lua R r awk sed jq jar java go ps1";
 
 /// Programs that start another command, or that take a script after a subcommand such as `run`.

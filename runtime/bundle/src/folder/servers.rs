@@ -1,4 +1,4 @@
-//! The MCP servers of `.mcp.json`, and the tools that the lock file records of them.
+//! Reads the MCP servers in `.mcp.json`, and their tools from the lock file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,7 +110,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns the file's text and its servers. A plugin has them at the top level.
+    /// Returns the file's text and its servers. A plugin lists them at the top level.
     fn entries(&mut self) -> Option<(String, BTreeMap<String, Entry>)> {
         let (_, top) = self.json::<BTreeMap<String, Value>>(SERVERS)?;
         if top
@@ -229,7 +229,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads a server's `oauth`. Other clients have their own keys there, so a problem is only a warning.
+    /// Parses a server's `oauth`. Other clients put their own keys there, so an unknown or malformed key is only a
+    /// warning.
     fn oauth(&mut self, name: &str, mut written: Value, line: usize) -> Option<Box<McpOAuth>> {
         let known = [
             "callbackPort",
@@ -311,7 +312,7 @@ impl Reader<'_> {
     }
 }
 
-/// Returns a value as text. People write ports and switches without quotes.
+/// Converts a value to a string, because people write ports and booleans without quotes.
 fn plain(value: Value) -> String {
     match value {
         Value::String(text) => text,

@@ -19,7 +19,6 @@ use serde_json::{Value, json};
 use super::{Reader, SKILL_FOLDERS};
 use crate::front_matter;
 
-/// The folder of the skills.
 pub const SKILLS: &str = "skills";
 
 /// The tools that read a skill and run its scripts.
@@ -30,14 +29,15 @@ pub(super) const READ_SKILL: &str = "read_skill";
 const NAME_MAX: usize = 64;
 const DESCRIPTION_MAX: usize = 1024;
 
-/// The size of the list of skills from which further descriptions are shortened.
+/// Once the list of skills reaches this size, further descriptions are shortened.
 const DESCRIPTIONS_MAX: usize = 32 * 1024;
 
-/// The size from which a file may not fit in one result.
+/// A file above this size may not fit in one result.
 const PAGE_BYTES: usize = 23 * 1024;
 
 impl Reader<'_> {
-    /// Finds the skills' directories. They may be grouped in others, and a skill may have an example of one among its files.
+    /// Finds the skills' directories, which may be nested in grouping directories. A `SKILL.md` inside another skill is
+    /// only an example, and is skipped.
     fn find_skills(&mut self) {
         let files = self.files;
         for folder in SKILL_FOLDERS {
@@ -155,8 +155,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Adds the files of the skills that have scripts, if a role or a plan names the tool that runs them. Otherwise it removes the
-    /// tool, so that the bundle counts as one without programs.
+    /// Adds the files of the skills that have scripts, if a role or a plan names the tool that runs them. Otherwise
+    /// removes the tool, so that the bundle counts as having no programs.
     pub(super) fn skill_scripts(&mut self) {
         let [_, name] = SKILL_TOOLS;
         let bundle = &mut self.reading.bundle;
@@ -203,7 +203,7 @@ impl Reader<'_> {
         self.reading.files = ProgramFiles::new(programs);
     }
 
-    /// Adds a tool, unless the bundle has its own of that name.
+    /// Adds a tool, unless the bundle defines one with the same name.
     fn skill_tool(&mut self, name: &str, tool: OwnTool) {
         if !self.is_own_tool(name) {
             self.add_tool(name, tool, TEXT);

@@ -1,4 +1,4 @@
-//! The tools of a bundle: each file `tools/NAME.toml` names a program or an HTTP request.
+//! Reads a bundle's tools. Each file `tools/NAME.toml` defines a program or an HTTP request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,9 @@ use crate::written::{self, hint};
 mod undo;
 mod writes;
 
-/// The folder of the tools.
 pub const TOOLS: &str = "tools";
 
-/// Longest wait for a page that says nothing of it, in seconds.
+/// The default timeout of an HTTP tool.
 const PAGE_SECONDS: u32 = 30;
 
 /// A tool definition. It has either `program` or `url`.
@@ -98,7 +97,7 @@ pub struct ToolFile {
     /// `["order"]`.
     #[serde(default)]
     once: Vec<String>,
-    /// What the JSON result of a successful call looks like, such as `{ at = "/ok" }`.
+    /// The condition that the JSON result of a successful call meets, such as `{ at = "/ok" }`.
     #[serde(default)]
     success: Option<Success>,
     /// HTTP tools that write: whether the body is sent as `application/x-www-form-urlencoded`.
@@ -107,7 +106,7 @@ pub struct ToolFile {
 }
 
 impl ToolFile {
-    /// A program with the tool's environment, permissions and timeout.
+    /// Builds a program with the tool's environment, permissions and timeout.
     fn program_of(&self, argv: &[String]) -> Program {
         let usual = Program::new(argv.to_vec());
         Program {
@@ -119,7 +118,7 @@ impl ToolFile {
         }
     }
 
-    /// A request with the tool's hosts, headers and timeout.
+    /// Builds a request with the tool's hosts, headers and timeout.
     fn request_of(&self, url: &str, method: HttpMethod) -> HttpCall {
         HttpCall {
             url: url.to_owned(),
@@ -151,13 +150,12 @@ fn line_in(text: &str, key: &str) -> usize {
     line_of(&text.replace(&format!("{key}."), &format!("{key}=")), key)
 }
 
-/// The names of an object schema's properties.
+/// Returns the names of an object schema's properties.
 fn properties(schema: &Value) -> Vec<&str> {
     let properties = schema["properties"].as_object().into_iter().flatten();
     properties.map(|(name, _)| name.as_str()).collect()
 }
 
-/// Whether a text is a JSON pointer.
 fn is_pointer(text: &str) -> bool {
     let is_escape = |rest: &str| rest.starts_with(['0', '1']);
     (text.is_empty() || text.starts_with('/')) && text.split('~').skip(1).all(is_escape)
@@ -208,7 +206,7 @@ impl TryFrom<String> for Effect {
 }
 
 impl Reader<'_> {
-    /// The tools that the bundle brings, each with the role in which nodes of a plan call it.
+    /// Reads the bundle's tools, and adds the role through which plan nodes call each.
     pub(super) fn own_tools(&mut self) {
         let mut undone = Vec::new();
         for (path, name, bytes) in self.named(TOOLS, ".toml") {
@@ -235,7 +233,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Warns if a role lists `*` and does not name a write tool. Tools that undo others need no role.
+    /// Warns about write tools that a role with `*` does not name explicitly. Tools that undo others are exempt.
     pub(super) fn wildcard(&mut self, listed: &[String], line: usize) {
         let tools = &self.reading.bundle.tools;
         let lists = |name: &str| listed.iter().any(|tool| tool == name);
@@ -295,7 +293,7 @@ impl Reader<'_> {
         let key = run.as_ref().and_then(|run| self.key(&source, run));
         let probe = run.as_ref().and_then(|run| self.probe(&source, run));
         let (Some(arguments), Some(result), Some(run)) = (arguments.clone(), result, run) else {
-            // A plan that names it is not to blame.
+            // A plan that refers to this tool must not be reported as well.
             self.reading.is_partial = true;
             return;
         };
@@ -338,18 +336,18 @@ impl Reader<'_> {
         self.add_tool(name, tool, &file.result);
     }
 
-    /// Adds a tool, and the role in which nodes of a plan call it.
+    /// Adds a tool, and the role through which plan nodes call it.
     pub(super) fn add_tool(&mut self, name: &str, tool: OwnTool, output: &str) {
         self.reading.bundle.add_tool(name, tool, output);
     }
 
-    /// The schema of a contract.
+    /// Returns the schema of a named contract, and reports it if it is missing.
     pub(super) fn schema(&mut self, contract: &str, line: usize) -> Option<Arc<Value>> {
         if matches!(contract, TEXT | JSON) {
             return Some(Arc::new(json!({})));
         }
         let schema = self.reading.bundle.contracts.get(contract).cloned();
-        // What is wrong with its file is told there.
+        // An invalid contract is already reported for its file.
         if schema.is_none() && !self.files.contains_key(&format!("contracts/{contract}.json")) {
             self.no_contract(contract, line);
         }
@@ -372,11 +370,11 @@ impl Reader<'_> {
         }
     }
 
-    /// How a tool is carried out.
+    /// Checks the settings of a tool's program or request, and builds it.
     fn tool_run(&mut self, source: &Source<'_>) -> Option<ToolRun> {
         let file = source.file;
         let at = |key| source.at(key);
-        // A probe of the other kind uses the settings that the tool itself does not.
+        // A probe of the other kind (program or HTTP) may use settings that the tool itself does not.
         let probe = file.probe.as_ref();
         let is_of_program =
             (!file.env.is_empty() || !file.secrets.is_empty() || file.may != Permits::default())
@@ -464,7 +462,7 @@ impl Reader<'_> {
                 self.warn(line, "plain `http` to a name works only where the operator lists that name in `network.private`", "use `https` for a public host");
                 None
             }
-            // An invalid host is reported on its own line.
+            // An invalid host is reported separately, at its own line.
             Ok(url) => page_url::refusal(&url, &file.hosts).filter(|_| file.hosts.iter().all(is_host)),
             Err(refused) => Some(refused),
         };

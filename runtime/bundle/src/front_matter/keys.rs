@@ -1,4 +1,4 @@
-//! The top-level keys of front matter: which are read, which are mistakes, and which are ignored with a warning.
+//! Classifies the top-level keys of front matter as supported, mistaken, or ignored with a warning.
 
 use serde_json::{Map, Value};
 
@@ -13,11 +13,11 @@ const ACCESS: [&str; 7] = [
     "permissions",
 ];
 
-/// The keys that are read only under `anthill`.
+/// The keys that are valid only under `anthill`.
 const OWN: &str = "run models input takes output proposes answer compose checks rounds verified scope strategies user card \
     delegates depth_max compact_tokens spread restarts required supervise";
 
-/// Keys of coding assistants that change an agent's behaviour there.
+/// Keys that change an agent's behaviour in coding assistants.
 const BEHAVIOURAL: &str = "model mode permissionMode hooks mcpServers mcp-servers maxTurns maxSteps steps skills memory \
     background isolation effort initialPrompt temperature top_p reasoningEffort prompt disable disabled handoffs agents \
     target infer user-invocable user-invokable disable-model-invocation allowed-tools allowedTools";
@@ -31,18 +31,18 @@ pub(super) fn controls_access(key: &str) -> bool {
     ACCESS.contains(&key)
 }
 
-/// Whether a key is read here or by a coding assistant.
+/// Whether anthill or a coding assistant acts on a key.
 pub(super) fn is_of_agents(key: &str) -> bool {
     is_read(key) || lists(BEHAVIOURAL, key)
 }
 
-/// Whether a key is one of those that agent files have, with or without an effect.
+/// Whether a key occurs in agent files, with or without an effect.
 pub(super) fn is_known(key: &str) -> bool {
     is_of_agents(key) || (lists(COSMETIC, key) && key != "examples")
 }
 
-/// Returns a key that is misplaced or misspelled, with the error. Assistants ignore unknown keys, so in their files only a
-/// typo that would widen the role's access is an error.
+/// Returns a key that is misplaced or misspelled, with the error message. Assistants ignore unknown keys, so in their
+/// files only a typo that would widen the role's access is an error.
 pub(super) fn mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
     let is_own_role = keys.contains_key("anthill");
     let unknown = keys.keys().filter(|key| !is_of_agents(key) && !is_cosmetic(key));
@@ -62,7 +62,7 @@ pub(super) fn mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
     mistakes.next()
 }
 
-/// Returns the warning and its remedy for a key that has no effect here.
+/// Returns the warning and its remedy for a key that has no effect in anthill.
 pub(super) fn ignored(key: &str, value: &Value) -> Option<(String, &'static str)> {
     let is_default = matches!(
         (key, value.as_str()),

@@ -64,7 +64,7 @@ fn key_of(line: &str) -> Option<&str> {
 }
 
 impl Entry<'_> {
-    /// Returns the entry with its value as a string, if it needs that and it is safe.
+    /// Returns the entry with its value quoted, if that is both necessary and safe.
     fn quoted(&self) -> Option<String> {
         if matches!(self.key, "" | "anthill") || self.is_valid() {
             return None;

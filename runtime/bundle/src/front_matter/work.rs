@@ -1,4 +1,4 @@
-//! The forms of `run` and `checks`: a program, a worker, a native part or a critic.
+//! Deserialization of `run` and `checks`, each of which names a program, a worker, a native or a critic.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -85,9 +85,9 @@ impl<'de> Deserialize<'de> for CheckText {
     }
 }
 
-/// Who does some work, as one of the forms in which people say it.
+/// The value of `run` or of an entry in `checks`, in any of its forms.
 enum Work {
-    /// `program: [NAME, ARGUMENT..]`, with what else is said of it.
+    /// `program: [NAME, ARGUMENT..]`, with the program's other settings.
     Program(Program),
     /// `worker: {..}`.
     Worker(WorkerRun),
@@ -95,14 +95,16 @@ enum Work {
     Native(String),
     /// `opinion: ROLE`.
     Opinion(String),
-    /// A name alone.
+    /// A bare name.
     Name(String),
 }
 
-/// Reads [`Work`] in the forms that have a meaning where it stands. It is read straight from the file: by way of a tree, an
-/// error would lose the path of its key, and with it the line and the key that was meant.
+/// A visitor that accepts only the forms of [`Work`] that are valid for one key.
+///
+/// It reads directly from the file. Going through an intermediate tree would lose an error's key path, and with it the
+/// line number and the suggested key.
 struct WorkForms<T> {
-    /// These forms, in words.
+    /// A description of the accepted forms, for error messages.
     expected: &'static str,
     take: fn(Work) -> Option<T>,
 }
@@ -134,7 +136,7 @@ impl<'de, T> Visitor<'de> for WorkForms<T> {
     }
 }
 
-/// The keys of all forms; most are those of a [`Program`].
+/// The keys of all forms. Most of them belong to a [`Program`].
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WorkKeys {
@@ -155,7 +157,7 @@ struct WorkKeys {
 }
 
 impl WorkKeys {
-    /// Who does the work; nothing where not exactly one is named.
+    /// Returns the form that the keys describe, or `None` unless they describe exactly one.
     fn work(self) -> Result<Option<Work>, String> {
         let names_program = self.program.is_some();
         let usual = Program::new(Vec::new());
@@ -183,7 +185,7 @@ impl WorkKeys {
                 return Err("invalid program: expected at least a program name".to_owned());
             }
             (None, None) if names_program => Some(Work::Program(program)),
-            // The other keys say more of a program, and there is none.
+            // The other keys are settings of a program, and no program is given.
             (Some(name), None) if program == usual => Some(Work::Native(name)),
             (None, Some(role)) if program == usual => Some(Work::Opinion(role)),
             _ => None,

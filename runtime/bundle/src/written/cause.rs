@@ -2,7 +2,7 @@
 
 use super::{Format, Misread};
 
-/// How many characters from the reported column a cause may be.
+/// Maximum distance in characters between the reported column and a cause.
 const DISTANCE_MAX: usize = 2;
 
 /// Returns a better message for a syntax error, if its cause is recognized.

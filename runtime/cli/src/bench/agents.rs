@@ -1,8 +1,9 @@
-//! `bench agents`: agents that talk to a model over HTTP and use tools, beside a bare client that sends the same requests.
+//! `bench agents`: agents that call a model over HTTP and use tools, compared with a bare client that sends the same
+//! requests.
 //!
-//! Each agent is a job of its own: five answers of the model, each of which calls a tool, every step durable. The bare
-//! client sends what an agent has sent and reads what it was answered, and does nothing else. The server is part of this
-//! process and costs both the same, so the difference is what the runtime costs.
+//! Each agent is a separate job with five model responses, each of which calls a tool, and every step is durable. The
+//! bare client only resends an agent's requests and reads the responses. The server is part of this process and costs
+//! both the same, so the difference is the runtime's overhead.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,37 +21,37 @@ use super::process::cpu_seconds;
 use super::{BenchOptions, Rig, Spread, demand_success, quantile};
 use crate::boot::random;
 
-/// Answers of the model in one run, and calls of tools.
+/// The number of model calls in one run, and also of tool calls.
 pub(super) const CALLS: usize = 5;
 
-/// What agents cost above the requests that they send.
+/// The overhead of agents over the requests that they send.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Agents {
     /// `agents`.
     pub bench: &'static str,
-    /// Agents at once.
+    /// Number of concurrent agents.
     pub n: usize,
     /// Counted repetitions.
     pub repetitions: usize,
-    /// Calls of the model in one run; each answer calls one tool.
+    /// Model calls in one run; each response calls one tool.
     pub calls: usize,
-    /// How long the server takes for each answer, in milliseconds.
+    /// The server's latency per response, in milliseconds.
     pub latency_ms: u64,
-    /// Milliseconds of processor time for a run, all threads together, the server included.
+    /// CPU time per run in milliseconds, over all threads including the server's.
     pub cpu_ms_per_run: Spread,
-    /// The same for the bare client.
+    /// The bare client's CPU time per run.
     pub bare_cpu_ms_per_run: Spread,
-    /// The difference, pair by pair: what the runtime costs.
+    /// The pairwise difference, which is the runtime's overhead.
     pub cpu_ms_above_bare: Spread,
-    /// Milliseconds from submission to the end, the middle of all runs of a repetition.
+    /// The median time from submission to end over a repetition's runs, in milliseconds.
     pub ms_p50: Spread,
-    /// The same for the bare client.
+    /// The bare client's median time.
     pub bare_ms_p50: Spread,
-    /// Ours as a multiple of the bare client's, pair by pair.
+    /// The pairwise ratio of the runtime's median time to the bare client's.
     pub ratio_of_p50: Spread,
 }
 
-/// All runs of one repetition.
+/// The measurements of all runs of one repetition.
 struct Measured {
     cpu_ms: f64,
     ms_p50: f64,
@@ -64,7 +65,7 @@ pub async fn agents(options: &BenchOptions) -> Result<Agents, UserError> {
     for repetition in 0..=options.repetitions {
         let ours = measure(&rig, options.n, || one_job(&rig)).await?;
         let bare = measure(&rig, options.n, || server.converse()).await?;
-        // The first one warms up.
+        // The first repetition is a warm-up.
         if repetition > 0 {
             pairs.push((ours, bare));
         }
@@ -73,7 +74,7 @@ pub async fn agents(options: &BenchOptions) -> Result<Agents, UserError> {
     Ok(report(options, &pairs))
 }
 
-/// The model of a server, for this many requests at once.
+/// Returns the model configuration for a server, allowing `at_once` concurrent requests.
 pub(super) fn models(server: &ChatServer, at_once: usize) -> ModelsConfig {
     let mut provider = ProviderConfig::new(ProviderKind::Openai);
     provider.base_url = Some(server.base_url());
@@ -85,7 +86,7 @@ pub(super) fn models(server: &ChatServer, at_once: usize) -> ModelsConfig {
     }
 }
 
-/// Does the same `n` times at once.
+/// Measures `n` concurrent calls of `run`.
 async fn measure<F: Future<Output = Result<(), UserError>>>(
     rig: &Rig,
     n: usize,
@@ -113,7 +114,7 @@ async fn one_job(rig: &Rig) -> Result<(), UserError> {
     demand_success(run.watch.end().await)
 }
 
-/// Agents at work, each in a job of its own over the documents of a folder.
+/// Returns one job per agent, each over the documents in `dir`.
 pub(super) fn jobs(dir: &Path, agents: usize) -> Result<Vec<JobSpec>, UserError> {
     (0..agents).map(|_| job(dir)).collect()
 }
@@ -121,7 +122,7 @@ pub(super) fn jobs(dir: &Path, agents: usize) -> Result<Vec<JobSpec>, UserError>
 fn job(dir: &Path) -> Result<JobSpec, UserError> {
     let spec = serde_json::json!({
         "name": "agents",
-        // Work of the same words would be taken over from the first of them.
+        // Make each goal unique, or later jobs would reuse the first one's work.
         "goal": format!("look around and say something ({:x})", random()),
         "shape": "single",
         "model": "loopback/m",

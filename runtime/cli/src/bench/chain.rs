@@ -1,8 +1,9 @@
-//! `bench chain`: jobs whose one agent takes many steps, one after the other, each durable before the next.
+//! `bench chain`: jobs with one agent that takes many sequential steps, each durable before the next.
 //!
-//! A step is a scripted answer of a model, or the tool call that it asks for. What is measured is the wait between them:
-//! a step can begin once the last one is on the disk. The floor is the same for a plain file: as many writers, each of
-//! which appends its next frame, with its bodies, when the last one is synced, and share their syncs.
+//! A step is a scripted model response, or the tool call that it requests. The benchmark measures the wait between
+//! steps, since a step can start only once the previous one is on disk. The floor does the same with a plain file: the
+//! same number of writers share their syncs, and each appends its next frame and blobs once its previous frame is
+//! synced.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,28 +23,29 @@ use super::process::cpu_seconds;
 use super::{BenchOptions, Rig, Spread, scripted};
 use crate::boot::random;
 
-/// What one step of a chain costs.
+/// The cost of one step of a chain.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Chain {
     /// `chain`.
     pub bench: &'static str,
-    /// Recorded steps of one job, one after the other.
+    /// Sequential recorded steps per job.
     pub n: usize,
     /// Counted repetitions.
     pub repetitions: usize,
-    /// Jobs at once.
+    /// Number of concurrent jobs.
     pub parallel: usize,
-    /// Steps a second, all jobs together.
+    /// Steps per second, over all jobs.
     pub steps_per_second: Spread,
-    /// Frames of the journal for a step; a job waits for the disk once for each.
+    /// Journal frames per step. A job waits for the disk once for each.
     pub frames_per_step: f64,
-    /// Microseconds of processor time for a step, all threads together.
+    /// CPU time per step in microseconds, over all threads.
     pub cpu_us_per_step: Spread,
-    /// Bytes of frames and uncompressed bodies for a step.
+    /// Bytes of frames and uncompressed blobs per step.
     pub bytes_per_step: f64,
-    /// Steps a second if the disk were all: as many writers of the same frames to one plain file.
+    /// Steps per second if the disk were the only cost, with as many writers appending the same frames to one plain
+    /// file.
     pub floor_steps_per_second: Spread,
-    /// Our rate as a share of the floor's, pair by pair.
+    /// The pairwise ratio of the runtime's rate to the floor's.
     pub ratio_to_floor: Spread,
 }
 
@@ -63,7 +65,7 @@ pub async fn chain(options: &BenchOptions) -> Result<Chain, UserError> {
     let mut measured = Vec::new();
     for repetition in 0..=options.repetitions {
         let outcome = once(&rig, &models, options).await?;
-        // The first one warms up.
+        // The first repetition is a warm-up.
         if repetition > 0 {
             measured.push(outcome);
         }
@@ -111,8 +113,8 @@ async fn once(rig: &Rig, models: &[String], options: &BenchOptions) -> Result<Re
     })
 }
 
-/// A model for each of the jobs that run at once: it asks for a tool again and again, ends with an answer, and begins anew
-/// for the next repetition.
+/// Writes a scripted model for each concurrent job. For every repetition, it requests a tool repeatedly and then gives
+/// an answer.
 fn models(dir: &Path, options: &BenchOptions) -> Result<Vec<String>, UserError> {
     // An agent that repeats the same call would be stopped as stalled.
     let calls = (0..options.n / 2).map(|step| {
@@ -126,11 +128,11 @@ fn models(dir: &Path, options: &BenchOptions) -> Result<Vec<String>, UserError> 
     names.collect()
 }
 
-/// A job of one agent that takes `steps` steps and one more.
+/// Returns a job with one agent that takes `steps` steps, plus a final one.
 fn job(dir: &Path, model: &str, steps: usize) -> Result<JobSpec, UserError> {
     let spec = serde_json::json!({
         "name": "chain",
-        // Work of the same words would be taken over from the first of them.
+        // Make each goal unique, or later jobs would reuse the first one's work.
         "goal": format!("take many steps ({:x})", random()),
         "shape": "single",
         "model": model,
@@ -146,7 +148,7 @@ async fn one_job(rig: &Rig, spec: JobSpec) -> Result<JobId, UserError> {
     Ok(run.job_id)
 }
 
-/// Returns the bytes of each append: the frame, and the bodies that it names for the first time.
+/// Returns the bytes of each append: the frame, and the blobs that it references for the first time.
 async fn encode(rig: &Rig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
     let mut appends = Vec::new();
     let mut seen = BTreeSet::new();

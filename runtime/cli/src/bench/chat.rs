@@ -1,8 +1,8 @@
-//! A chat server on the loopback interface that answers after a fixed time, and the least client that can talk to it.
+//! A loopback chat server with a fixed latency, and a minimal client for it.
 //!
-//! The server knows how far a conversation is by the tool results in it: so long as some are missing it asks for a tool,
-//! and with the last one the answer is posted: that there is nothing to say. It can hold its answers back, so that a job stands
-//! still until all is ready that is to be measured with it. As a collector of traces it throws them away.
+//! The server infers a conversation's progress from its number of tool results. It requests a tool until one call
+//! remains, and uses that to post an empty answer. It can block its responses, so that a job waits until everything
+//! that is measured with it is ready. It also acts as a trace collector that discards the traces.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,19 +27,19 @@ use tokio::task::JoinSet;
 
 use super::process::thread_cpu_seconds;
 
-/// How long the server takes for each answer.
+/// The server's latency per response.
 pub(super) const LATENCY: Duration = Duration::from_millis(20);
 
-/// A bundle's tool. If a request offers it, the server calls it instead of the built-in tool.
+/// The name of a bundle's tool. If a request offers it, the server calls it instead of the built-in tool.
 pub(super) const OWN_TOOL: &str = "lookup";
 
-/// Where traces arrive.
+/// The URL path for traces.
 const TRACES: &str = "/v1/traces";
 
-/// Requests by the number of tool results in them: what one agent sends from its first to its last.
+/// One agent's requests from first to last, keyed by their number of tool results.
 type Sent = Arc<Mutex<BTreeMap<usize, Bytes>>>;
 
-/// A running server; it ends when it is dropped.
+/// A running chat server, which stops when dropped.
 pub(super) struct ChatServer {
     address: SocketAddr,
     sent: Sent,
@@ -48,7 +48,7 @@ pub(super) struct ChatServer {
     apart: Option<Apart>,
 }
 
-/// A runtime for the server alone, which may be dropped within another one.
+/// A runtime just for the server, which is safe to drop inside another runtime.
 struct Apart(Option<Runtime>);
 
 impl Drop for Apart {
@@ -60,8 +60,8 @@ impl Drop for Apart {
 }
 
 impl ChatServer {
-    /// The same as [`start`](Self::start) on a thread of its own: so the server is as far from a node of this process as from
-    /// one of another process, and favours neither.
+    /// Like [`start`](Self::start), but on a dedicated thread, so that the server favours neither an in-process node
+    /// nor one in another process.
     pub(super) async fn start_apart(tool_calls: usize) -> Result<Self, UserError> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
@@ -80,7 +80,7 @@ impl ChatServer {
         })
     }
 
-    /// Starts a server whose conversations have this many calls of tools, the last of which posts the answer.
+    /// Starts a server whose conversations have this many tool calls, the last of which posts the answer.
     pub(super) async fn start(tool_calls: usize) -> Result<Self, UserError> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
         let listener = listener.map_err(|error| UserError::new(&codes::DEFECT, error))?;
@@ -106,17 +106,17 @@ impl ChatServer {
         })
     }
 
-    /// The base of its URLs, for models.
+    /// Returns the base URL for model requests.
     pub(super) fn base_url(&self) -> String {
         format!("{}/v1", self.url())
     }
 
-    /// The same for traces.
+    /// Returns the base URL for traces.
     pub(super) fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Seconds of processor time that the thread of a server [apart](Self::start_apart) has taken.
+    /// Returns the CPU time of the server's [dedicated thread](Self::start_apart), in seconds.
     pub(super) async fn cpu_seconds(&self) -> f64 {
         let runtime = self.apart.as_ref().and_then(|apart| apart.0.as_ref());
         let Some(runtime) = runtime else { return 0.0 };
@@ -124,7 +124,8 @@ impl ChatServer {
         asking.await.unwrap_or_default()
     }
 
-    /// Has other work done on the thread of a server [apart](Self::start_apart), whose processor time is counted apart as well.
+    /// Runs `work` on the server's [dedicated thread](Self::start_apart), so that its CPU time is counted separately
+    /// too.
     pub(super) fn beside(
         &self,
         work: impl Future<Output = Result<(), UserError>> + Send + 'static,
@@ -137,17 +138,17 @@ impl ChatServer {
         })
     }
 
-    /// Holds answers back from now on.
+    /// Blocks responses until [`Self::release`] is called.
     pub(super) fn hold(&self) {
         self.answers.send_replace(false);
     }
 
-    /// Lets answers go.
+    /// Unblocks responses.
     pub(super) fn release(&self) {
         self.answers.send_replace(true);
     }
 
-    /// Sends over one connection what an agent has sent, one request after the other, and reads the answers.
+    /// Resends an agent's requests sequentially over one connection, and reads the responses.
     pub(super) async fn converse(&self) -> Result<(), UserError> {
         let broken = |error: &dyn std::fmt::Display| UserError::new(&codes::DEFECT, error);
         let requests: Vec<Bytes> = lock(&self.sent).values().cloned().collect();
@@ -181,9 +182,10 @@ impl ChatServer {
     }
 }
 
-/// Without this, a small request waits for the acknowledgement of the one before it, and the bench measures that.
+/// Disables Nagle's algorithm. Otherwise a small request waits for the acknowledgement of the previous one, and the
+/// benchmark measures that.
 fn quick(stream: &TcpStream) {
-    // A socket that refuses is slower, and that shows.
+    // If this fails, the socket is slower, which shows in the results.
     let _ = stream.set_nodelay(true);
 }
 
@@ -203,12 +205,12 @@ async fn serve(stream: TcpStream, sent: Sent, may_answer: watch::Receiver<bool>,
                 return Ok(Response::default());
             }
             tokio::time::sleep(LATENCY).await;
-            // Its sender lives as long as this task does.
+            // The channel's sender lives as long as this task.
             let _ = may_answer.wait_for(|may_answer| *may_answer).await;
             Ok::<_, Infallible>(respond(body.unwrap_or_default(), &sent, tool_calls))
         }
     });
-    // A client that goes away ends its connection.
+    // An error only means that the client has disconnected.
     let _ = hyper::server::conn::http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)
         .await;
@@ -260,6 +262,6 @@ fn respond(body: Bytes, sent: &Sent, tool_calls: usize) -> Response<Full<Bytes>>
 }
 
 fn lock(sent: &Sent) -> std::sync::MutexGuard<'_, BTreeMap<usize, Bytes>> {
-    // Every change is one insertion; a panic leaves nothing half done.
+    // Every change is a single insertion, so a panic leaves the map consistent.
     sent.lock().unwrap_or_else(PoisonError::into_inner)
 }

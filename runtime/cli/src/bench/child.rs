@@ -1,4 +1,4 @@
-//! A daemon as a child of the bench, which is killed with it: its data is thrown away.
+//! A daemon that runs as a child process of the benchmark. It is killed with the benchmark, and its data is discarded.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -18,25 +18,25 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time;
 
-/// Between two questions whether it is ready.
+/// The interval between readiness checks.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// How long it may take to be ready.
+/// The timeout for the daemon to become ready.
 const READY_WITHIN: Duration = Duration::from_mins(2);
 
-/// A running daemon.
+/// A daemon running as a child process.
 pub(super) struct Daemon {
     child: Child,
-    /// What it said when it listened.
+    /// The JSON that the daemon printed when it started listening.
     ready: Value,
-    /// The key of its admin; empty where an earlier daemon has made it.
+    /// The admin's API key; empty if an earlier daemon created it.
     key: String,
-    /// Held open, for it says more at its end.
+    /// Standard output, held open because the daemon prints more when it exits.
     _told: Lines<BufReader<ChildStdout>>,
 }
 
 impl Daemon {
-    /// Starts this program as a daemon, and waits until it listens.
+    /// Starts `program` as a daemon, and waits until it listens.
     pub(super) async fn start(program: &Path, config: &Path, data_dir: &Path) -> Result<Self, UserError> {
         let starting = Command::new(program)
             .args(["serve", "--json", "--config"])
@@ -69,7 +69,7 @@ impl Daemon {
         })
     }
 
-    /// Waits until it says that it does its work.
+    /// Waits until the daemon reports that it is ready.
     pub(super) async fn wait_ready(&self) -> Result<(), UserError> {
         let health = self.address("health");
         let asking = async {
@@ -81,33 +81,33 @@ impl Daemon {
         asked.map_err(|_| broken(&"did not become ready"))
     }
 
-    /// `HOST:PORT`, where it answers callers with a key.
+    /// Returns the `HOST:PORT` of the authenticated HTTP API.
     pub(super) fn http(&self) -> &str {
         self.address("http")
     }
 
-    /// The key of its admin.
+    /// Returns the admin's API key.
     pub(super) fn key(&self) -> &str {
         &self.key
     }
 
-    /// What its admin can do over HTTP.
+    /// Returns an HTTP client with the admin's key.
     pub(super) fn colony(&self) -> Result<Colony, UserError> {
         self.colony_for(&self.key)
     }
 
-    /// Returns its API for the holder of a key.
+    /// Returns an HTTP client with this API key.
     pub(super) fn colony_for(&self, key: &str) -> Result<Colony, UserError> {
         let address = Address::Url(format!("http://{}", self.http()));
         Ok(Client::new(&address, Some(key))?.colony(None))
     }
 
-    /// Its number among the processes.
+    /// Returns the process id.
     pub(super) fn process(&self) -> String {
         self.child.id().map_or_else(String::new, |id| id.to_string())
     }
 
-    /// Ends it as `kill -9` does.
+    /// Kills the daemon with `SIGKILL`.
     pub(super) async fn end(mut self) -> Result<(), UserError> {
         self.child.kill().await.map_err(|error| broken(&error))
     }
@@ -117,7 +117,7 @@ impl Daemon {
     }
 }
 
-/// Whether a daemon tells that it is ready.
+/// Whether a daemon's `/readyz` succeeds.
 async fn is_ready(health: &str) -> bool {
     let asking = async {
         let mut stream = TcpStream::connect(health).await?;
@@ -136,15 +136,15 @@ fn broken(error: &dyn std::fmt::Display) -> UserError {
     UserError::new(&codes::DEFECT, format!("benchmark daemon: {error}"))
 }
 
-/// Hands a job in at a daemon.
+/// Submits a job to a daemon.
 pub(super) async fn submit(colony: &Colony, spec: JobSpec) -> Result<JobId, UserError> {
     let submission = Submission { spec, key: None };
     colony.control.submit(submission).await
 }
 
-/// Waits for the end of a job of a daemon.
+/// Waits for a daemon's job to end.
 pub(super) async fn end_of(colony: &Colony, job_id: JobId) -> Result<JobEnd, UserError> {
-    // No journal is as long, so nothing is sent but the end.
+    // No journal is this long, so no frames are sent before the end.
     let mut updates = colony.jobs.watch(job_id, u64::MAX).await?;
     while let Some(update) = updates.next().await {
         if let JobUpdate::Ended(end) = update? {

@@ -1,9 +1,9 @@
 //! `bench daemon`: small jobs on a real daemon, with and without many signals.
 //!
-//! Two daemons run as children of the bench, and one of them is given the signals over HTTP. They take turns running the same
-//! jobs, one at a time, for a tenant with a budget. Each job recalls knowledge, calls a model twice, runs a sandboxed tool of its
-//! bundle, and passes a check, which is evidence for the signals that it was shown. The CPU time is the daemon's own, without the
-//! programs' processes and the client.
+//! Two daemons run as children of the benchmark, and one of them is given the signals over HTTP. They alternate in
+//! running the same jobs, one at a time, for a tenant with a budget. Each job recalls knowledge, calls a model twice,
+//! runs a sandboxed tool of its bundle, and passes a check, which is evidence for the signals that it was shown. The
+//! CPU time is the daemon's own, excluding the programs' processes and the client.
 
 use std::path::{Path, PathBuf};
 
@@ -44,7 +44,7 @@ const VOCABULARY: f64 = 4096.0;
 
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// Options of the bench.
+/// Options of the benchmarks that start a daemon.
 #[derive(Debug, Clone)]
 pub struct DaemonOptions {
     /// Jobs per repetition, and the options of all benches.
@@ -53,7 +53,7 @@ pub struct DaemonOptions {
     pub program: PathBuf,
     /// Number of signals.
     pub signals: usize,
-    /// Whether the signals are in the jobs' scope, and not about other work.
+    /// Whether the signals are in the jobs' scope rather than in unrelated ones.
     pub same_scope: bool,
 }
 
@@ -68,19 +68,19 @@ pub struct DaemonCost {
     pub repetitions: usize,
     /// Signals contributed.
     pub signals: usize,
-    /// Whether they are in the jobs' scope.
+    /// Whether the signals are in the jobs' scope.
     pub same_scope: bool,
     /// Signals shown to the jobs that reported an outcome, in total.
     pub exposures: u64,
     /// The daemon's CPU time per job, in milliseconds.
     pub cpu_ms_per_job: Spread,
-    /// The same without signals.
+    /// The CPU time per job without signals.
     pub empty_cpu_ms_per_job: Spread,
-    /// The first over the second, repetition by repetition.
+    /// The ratio of the CPU time with signals to that without, per repetition.
     pub ratio_to_empty: Spread,
     /// The daemon's resident memory at the end.
     pub memory_mib: f64,
-    /// The same without signals.
+    /// The resident memory without signals.
     pub empty_memory_mib: f64,
     /// Signals contributed per second.
     pub signals_per_second: f64,
@@ -146,7 +146,7 @@ pub async fn daemon(options: &DaemonOptions) -> Result<DaemonCost, UserError> {
     Ok(cost)
 }
 
-/// A daemon, and its API as a developer of one tenant sees it.
+/// A daemon under test, with a client that acts as a developer of one tenant.
 struct Subject {
     daemon: Daemon,
     colony: Colony,
@@ -231,7 +231,7 @@ fn lay_out_files(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir
     Ok(folder)
 }
 
-/// Returns the scope of a signal: the jobs' own, or one of 200 others in 20 trees.
+/// Returns the scope of a signal: the jobs' scope, or one of 200 others in 20 trees.
 fn scope_of(number: usize, options: &DaemonOptions) -> String {
     if options.same_scope {
         return SCOPE.to_owned();
@@ -243,7 +243,7 @@ fn goal(number: usize) -> String {
     sentence(2 * number + 1, 10)
 }
 
-/// Returns a reproducible sentence of invented words, whose frequencies are skewed like those of real ones.
+/// Returns a reproducible sentence of invented words, with frequencies skewed as in natural language.
 fn sentence(seed: usize, words: usize) -> String {
     const SYLLABLES: [&str; 16] = [
         "ba", "co", "du", "fe", "gi", "ha", "jo", "ku", "le", "mi", "no", "pa", "re", "su", "ti", "vo",

@@ -23,7 +23,7 @@ use super::{BenchOptions, Spread, demand_success, lay_out, parse};
 /// Number of rules in the policy. Each is evaluated for every call, and none matches.
 const RULES: usize = 100;
 
-/// Makes as many calls as the goal says, one after the other.
+/// A script that makes the number of sequential calls in its goal.
 const CALLER: &str = r#"
 read -r task
 goal=${task#*\"goal\":\"}
@@ -54,9 +54,9 @@ pub struct EffectCost {
     pub rules: usize,
     /// The daemon's CPU time per call of a built-in tool, without rules.
     pub cpu_us_per_call: Spread,
-    /// The CPU time that the rules add to it, repetition by repetition.
+    /// The CPU time per call that the rules add, per repetition.
     pub policy_us_per_call: Spread,
-    /// CPU time with rules over that without.
+    /// The ratio of the CPU time with rules to that without.
     pub ratio_to_no_rules: Spread,
     /// Tasks per job that wait for approval.
     pub waiting: usize,
@@ -159,7 +159,7 @@ impl Subject {
         Ok(CpuTimes::beside(&self.daemon.process()).of_other_since(&before) * 1e6 / calls as f64)
     }
 
-    /// Lets the tasks of a new job wait for approval, and returns the daemon's resident memory.
+    /// Starts a job whose tasks wait for approval, and returns the daemon's resident memory.
     async fn park(&self, tasks: usize) -> Result<f64, UserError> {
         let items: Vec<String> = (0..tasks).map(|item| format!("item {item}")).collect();
         // A job with nothing else to do would pause, and hold no memory at all.
@@ -190,7 +190,7 @@ impl Subject {
             }
         }
         self.wait_for_read_models().await?;
-        // The store drops that copy after 1 ms per task. Smaller jobs are within the noise anyway.
+        // The store drops its cached copy of the job after 1 ms per task. Smaller jobs are within the noise anyway.
         tokio::time::sleep(Duration::from_micros(1300 * tasks as u64)).await;
         Ok(resident_bytes_of(&self.daemon.process()))
     }

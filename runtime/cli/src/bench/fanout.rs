@@ -1,4 +1,4 @@
-//! `bench fanout`: one job whose plan fans out to `n` no-op tasks; each result is durable before the job goes on.
+//! `bench fanout`: one job that fans out to `n` no-op tasks. Each result is durable before the job continues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,38 +13,35 @@ use super::floor::Batches;
 use super::process::{cpu_seconds, peak_bytes};
 use super::{BenchOptions, Rig, Spread, noop_job, quantile};
 
-/// What one task of a fan-out costs.
+/// The cost of one task of a fan-out.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Fanout {
-    /// `fanout`.
     pub bench: &'static str,
-    /// Tasks of one job.
+    /// Number of tasks per job.
     pub n: usize,
-    /// Counted repetitions.
     pub repetitions: usize,
-    /// Workers at once.
+    /// Number of concurrent workers.
     pub parallel: usize,
-    /// Tasks a second, from the submission of the job to its durable end.
+    /// Measured from the job's submission to its durable end.
     pub tasks_per_second: Spread,
-    /// Milliseconds from a task's durable start to its durable end, half of the tasks.
+    /// Median time from a task's durable start to its durable end.
     pub task_ms_p50: f64,
-    /// The same, 99 of 100 tasks.
     pub task_ms_p99: f64,
-    /// Microseconds of processor time for a task, all threads together.
+    /// Summed over all threads.
     pub cpu_us_per_task: Spread,
-    /// Bytes of journal for a task.
+    /// Journal bytes per task.
     pub bytes_per_task: f64,
-    /// Most memory of the whole process so far, in bytes, at the end of a job.
+    /// The process's peak resident memory, sampled at the end of a job.
     pub peak_bytes: f64,
-    /// Appends, each with one sync.
+    /// Number of journal appends, each with one sync.
     pub frames: usize,
-    /// Tasks a second if the disk were all: the same bytes, synced in the same batches, to a plain file.
+    /// The disk's limit: the same bytes, written to a plain file and synced in the same batches.
     pub floor_tasks_per_second: Spread,
-    /// Our rate as a share of the floor's, pair by pair.
+    /// The pairwise ratio of the runtime's rate to the floor's.
     pub ratio_to_floor: Spread,
-    /// Tasks a second if each round of workers took one sync: the same bytes in `n / parallel` batches.
+    /// The rate with one sync per round of workers: the same bytes in `n / parallel` batches.
     pub round_floor_tasks_per_second: Spread,
-    /// Our rate as a share of that one, pair by pair; above 1 where results of several rounds share a sync.
+    /// The pairwise ratio of the runtime's rate to the round floor's. Above 1 if several rounds share a sync.
     pub ratio_to_round_floor: Spread,
 }
 
@@ -58,10 +55,10 @@ struct Repetition {
     peak: f64,
 }
 
-/// Runs the bench.
+/// Runs `bench fanout`.
 pub async fn fanout(options: &BenchOptions) -> Result<Fanout, UserError> {
     let rig = Rig::start(&options.dir, "fanout").await?;
-    // The first run warms up, and is the one that is watched: a watcher reads every frame back, which costs.
+    // Only the warm-up run is watched, because a watcher adds the cost of reading every frame back.
     let task_ms = watched(&rig, options).await?;
     let mut measured = Vec::new();
     for _ in 0..options.repetitions {
@@ -80,7 +77,7 @@ async fn once(rig: &Rig, options: &BenchOptions) -> Result<Repetition, UserError
     let took = rig.clock.mono().saturating_sub(began);
     let cpu = cpu_seconds() - cpu_before;
     let peak = peak_bytes();
-    // A lead appends one frame after the other, so each frame is a batch of its own.
+    // A lead appends frames sequentially, so each frame is its own batch.
     let batches = Batches::single(rig.encoded(run.job_id).await?);
     let floor = batches.write(&rig.dir, &*rig.clock)?;
     let rounds = batches.evenly(options.n.div_ceil(options.parallel.max(1)));
@@ -96,7 +93,7 @@ async fn once(rig: &Rig, options: &BenchOptions) -> Result<Repetition, UserError
     })
 }
 
-/// Runs the job once under a watcher; answers how long each task took.
+/// Runs the job once with a watcher, and returns each task's duration in milliseconds.
 async fn watched(rig: &Rig, options: &BenchOptions) -> Result<Vec<f64>, UserError> {
     let mut run = rig.node.submit(noop_job(options.n, options.parallel)?).await?;
     let mut times = TaskTimes::default();

@@ -1,4 +1,4 @@
-//! The physical limit: some bytes, written and synced to a plain file, in batches or by writers that wait for each other.
+//! The disk's limit: the time to write and sync bytes to a plain file, in fixed batches or with group commit.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,11 +12,11 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::clock::Clock;
 
-/// Bytes that became durable together, in order.
+/// An ordered list of byte batches, each of which was synced as a unit.
 pub(super) struct Batches(Vec<Vec<u8>>);
 
 impl Batches {
-    /// The encoded frames, in batches.
+    /// Encodes the frames and groups them into batches.
     pub(super) fn of(frames: &[Frame], frames_per_batch: usize) -> Result<Self, UserError> {
         let encoded: Result<Vec<Vec<u8>>, _> = frames.iter().map(rmp_serde::to_vec).collect();
         let encoded = encoded.map_err(|error| UserError::new(&codes::DEFECT, error))?;
@@ -28,29 +28,27 @@ impl Batches {
         ))
     }
 
-    /// Frames that are encoded already, each a batch of its own.
+    /// Makes one batch of each encoded frame.
     pub(super) const fn single(encoded: Vec<Vec<u8>>) -> Self {
         Self(encoded)
     }
 
-    /// The same bytes in at most `batches` batches of equal length; the last one may be shorter.
+    /// Splits the same bytes into at most `batches` batches of equal length. The last one may be shorter.
     pub(super) fn evenly(&self, batches: usize) -> Self {
         let all = self.0.concat();
         let length = all.len().div_ceil(batches.max(1)).max(1);
         Self(all.chunks(length).map(<[u8]>::to_vec).collect())
     }
 
-    /// How many these are.
     pub(super) const fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// How many bytes these are.
     pub(super) fn bytes(&self) -> usize {
         self.0.iter().map(Vec::len).sum()
     }
 
-    /// How long it takes to write them to a new file, with one sync for each batch.
+    /// Writes the batches to a new file, syncing after each, and returns the elapsed time.
     pub(super) fn write(&self, dir: &Path, clock: &dyn Clock) -> Result<Duration, UserError> {
         let refused = |error: std::io::Error| UserError::new(&codes::DATA_NOT_WRITABLE, error);
         let path = dir.join("floor.bin");
@@ -66,8 +64,8 @@ impl Batches {
     }
 }
 
-/// How long some writers take, each of which hands in its next frame when the last one is synced. Whatever is handed in
-/// while a sync goes on shares the next one.
+/// Times concurrent writers that each submit their next frame once the previous one is synced. Frames submitted during
+/// a sync share the next one.
 pub(super) fn closed_loop(
     writers: Vec<Vec<Vec<u8>>>,
     dir: &Path,
@@ -78,14 +76,14 @@ pub(super) fn closed_loop(
     let mut file = File::create(&path).map_err(refused)?;
     let (send, handed_in) = sync_channel::<(Vec<u8>, SyncSender<()>)>(writers.len().max(1));
     let began = clock.mono();
-    // Owned by the closure: where a write fails, what still waits hears of it.
+    // The closure owns the receiver, so a failed write drops it and unblocks the waiting writers.
     let written = std::thread::scope(move |scope| {
         for frames in writers {
             let send = send.clone();
             let appends = move || {
                 for frame in frames {
                     let (synced, wait) = sync_channel(1);
-                    // A writer whose disk is gone stops; the error is told below.
+                    // The write failed. The error is reported below.
                     if send.send((frame, synced)).is_err() || wait.recv().is_err() {
                         return;
                     }
@@ -103,7 +101,7 @@ pub(super) fn closed_loop(
             }
             file.sync_data()?;
             for (_, synced) in batch {
-                // The writer waits for exactly this.
+                // Cannot fail: the writer is waiting for this message.
                 let _ = synced.send(());
             }
         }

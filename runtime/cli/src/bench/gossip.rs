@@ -1,11 +1,10 @@
-//! `bench gossip`: how soon all nodes of a fleet know what one of them has learned.
+//! `bench gossip`: the time for one node's new knowledge to reach all nodes of a fleet.
 //!
-//! The nodes are of one process, and everything between them is real: certificates of an authority, links over the loopback
-//! interface, signed facts and, in a small fleet, stores on the disk. A run ends on one node; an outcome is seen on another
-//! one when a recall there, such as every agent begins with, reads it. A node is asked so only when a message has come to
-//! it, and receipts say when they were made, to the millisecond: so neither the questions nor the syncs behind them are
-//! measured. Rejected: to ask again and again, which keeps the nodes from what is measured, and to look into the stores,
-//! which have an outcome later than the next run does.
+//! The nodes share one process, but everything between them is real: CA certificates, loopback links, signed facts and,
+//! in a small fleet, stores on disk. A run ends on one node, and its outcome is visible on another once a recall there
+//! reads it, as it would at an agent's start. A node is queried only after a message arrives, and receipts have
+//! millisecond timestamps, so neither the queries nor their syncs are measured. Polling would slow the nodes down, and
+//! an outcome reaches the stores later than it reaches the next run.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,62 +24,56 @@ use plain::PlainConnections;
 mod fleet;
 mod plain;
 
-/// The aims for 99 of 100 outcomes, in milliseconds: with stores on the disk, with stores in memory, and where messages are
-/// lost.
+/// The p99 target with stores on disk.
 const AIM_ON_DISK_MS: f64 = 50.0;
-/// See [`AIM_ON_DISK_MS`].
+/// The p99 target with stores in memory.
 const AIM_IN_MEMORY_MS: f64 = 20.0;
-/// See [`AIM_ON_DISK_MS`].
+/// The p99 target with message loss.
 const AIM_WITH_LOSS_MS: f64 = 2000.0;
 
-/// Before each measurement: what the one before and the start of the run have left to do is done by then.
+/// The delay before each measurement, in which work left by the previous one and by the run's start finishes.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How long it is counted what nodes send that have nothing to tell: eight rounds of their exchange.
+/// The period over which idle traffic is measured: eight gossip rounds.
 const IDLE_TIME: Duration = Duration::from_secs(2);
 
-/// How soon what one node has learned counts on all others.
+/// The latency with which one node's knowledge takes effect on all others.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Gossip {
-    /// `gossip`.
     pub bench: &'static str,
-    /// Nodes of the fleet.
     pub nodes: usize,
-    /// Where they keep what they know: `disk` or `memory`.
+    /// The kind of knowledge store: `disk` or `memory`.
     pub kept_on: &'static str,
-    /// Outcomes, each of a run on a node that is drawn by lot; as many again where messages are lost.
+    /// Number of outcomes, each from a run on a random node. As many again are measured with message loss.
     pub n: usize,
-    /// Milliseconds from the end of a run until recalls on all other nodes read its outcome.
+    /// Time from the end of a run until recalls on all other nodes read its outcome.
     pub visible_ms: Spread,
-    /// The same, 99 of 100 outcomes.
     pub visible_ms_p99: f64,
-    /// The aim.
+    /// The target.
     pub visible_ms_p99_max: f64,
-    /// Those of these milliseconds in which the outcome becomes durable on its own node. Others are told only then.
+    /// The part of `visible_ms` until the outcome is durable on its own node. It is sent to peers only after that.
     pub durable_ms: Spread,
-    /// The same as `visible_ms` where one of ten messages is lost.
+    /// Like `visible_ms`, but with 10 % of messages lost.
     pub lossy_visible_ms: Spread,
-    /// The same, 99 of 100 outcomes.
     pub lossy_visible_ms_p99: f64,
-    /// The aim.
+    /// The target.
     pub lossy_visible_ms_p99_max: f64,
-    /// Bytes that each other node is sent for an outcome.
+    /// Bytes sent to each peer per outcome.
     pub message_bytes: usize,
-    /// Milliseconds until as many bytes have come over as many plain connections.
+    /// Time to send the same bytes over the same number of plain connections.
     pub floor_ms: Spread,
-    /// The same, 99 of 100 times.
     pub floor_ms_p99: f64,
-    /// Bytes that a node sends a second when there is nothing to tell, without those of TLS.
+    /// Traffic sent per node while there are no new facts, excluding TLS overhead.
     pub idle_bytes_per_second: f64,
 }
 
-/// Runs the bench with this many nodes and outcomes.
+/// Runs `bench gossip` with `nodes` nodes and `n` outcomes.
 pub async fn gossip(dir: &Path, nodes: usize, n: usize) -> Result<Gossip, UserError> {
     let counts = recorder();
     let counts = counts
         .ok_or_else(|| UserError::new(&codes::DEFECT, "another metrics recorder is already installed"))?;
     let mut fleet = Box::pin(Fleet::start(dir, nodes, nodes + 2 * n)).await?;
-    // Every node has written something then, as in a fleet that is at work.
+    // Let every node write something first, as in a working fleet.
     let mut sizes = Vec::with_capacity(nodes);
     for place in 0..nodes {
         sizes.push(next_run(&mut fleet, place).await?.message_bytes);
@@ -131,13 +124,13 @@ pub async fn gossip(dir: &Path, nodes: usize, n: usize) -> Result<Gossip, UserEr
     })
 }
 
-/// Measures the outcome of a run on any of the nodes.
+/// Measures the outcome of a run on a random node.
 async fn one_more(fleet: &mut Fleet) -> Result<Seen, UserError> {
     let place = usize::try_from(random() % fleet.len() as u128).unwrap_or_default();
     next_run(fleet, place).await
 }
 
-/// Has a run begin on a node, and end while there is nothing else to do.
+/// Starts a run on a node, waits for the fleet to settle, then ends the run and measures its outcome.
 async fn next_run(fleet: &mut Fleet, place: usize) -> Result<Seen, UserError> {
     fleet.begin(place).await?;
     sleep(PAUSE).await;
@@ -148,21 +141,20 @@ fn visible_ms(seen: &[Seen]) -> Vec<f64> {
     seen.iter().map(|seen| seen.visible_ms).collect()
 }
 
-/// The value that 99 of 100 do not exceed.
 fn p99(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     quantile(&sorted, 0.99)
 }
 
-/// Bytes that all nodes together send a second now.
+/// Measures the bytes per second that all nodes send in total.
 async fn idle_bytes(counts: &PrometheusHandle) -> f64 {
     let before = sent_bytes(&counts.render());
     sleep(IDLE_TIME).await;
     (sent_bytes(&counts.render()) - before) / IDLE_TIME.as_secs_f64()
 }
 
-/// Bytes that the links of this process have sent so far, by a scrape of its metrics.
+/// Returns the total bytes sent by this process's links, from a metrics scrape.
 fn sent_bytes(scrape: &str) -> f64 {
     let lines = scrape.lines().filter(|line| line.starts_with(BYTES));
     let sent = lines.filter(|line| line.contains("direction=\"out\""));
@@ -170,7 +162,6 @@ fn sent_bytes(scrape: &str) -> f64 {
         .sum()
 }
 
-/// The network of this machine fails.
 fn broken(error: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::DEFECT, format!("benchmark connection failed: {error}"))
 }

@@ -1,4 +1,4 @@
-//! `bench idle`: what an agent costs that waits. It owns no task and no mailbox: it is a row of its job's state.
+//! `bench idle`: the memory cost of a waiting agent, which has no task or mailbox and is only a row in its job's state.
 
 use std::path::Path;
 
@@ -11,34 +11,30 @@ use serde::Serialize;
 use super::process::resident_bytes;
 use super::{Rig, noop_job, parked_job};
 
-/// What one parked agent costs.
+/// The memory cost of a parked agent.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Idle {
-    /// `idle`.
     pub bench: &'static str,
     /// One row for each number of agents.
     pub rows: Vec<IdleRow>,
 }
 
-/// Some parked agents.
+/// The measurements for one number of parked agents.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct IdleRow {
-    /// Agents that wait.
     pub agents: usize,
-    /// Growth of the process's memory for each of them, in bytes; what does not depend on their number (the store's
-    /// caches, above all) is divided among them.
+    /// The process's memory growth divided by the number of agents. Includes fixed costs, mainly the store's caches.
     pub bytes_per_agent: f64,
-    /// Growth from a tenth of them to all of them, for each that was added: what one agent more costs.
+    /// The marginal cost: the growth per added agent between a tenth of the agents and all of them.
     pub bytes_per_further_agent: f64,
-    /// The aim.
+    /// The target.
     pub bytes_per_agent_max: f64,
 }
 
-/// The aim: two kibibytes.
 const AIM_BYTES: f64 = 2048.0;
 
-/// Runs the bench for each number of agents, each measurement in a process of its own: memory that was used before
-/// and lies about would hide what is used now.
+/// Runs `bench idle` for each number of agents. Each measurement has its own process, because reuse of freed memory
+/// would hide the growth.
 pub async fn idle(program: &Path, dir: &Path, counts: &[usize]) -> Result<Idle, UserError> {
     let mut rows = Vec::with_capacity(counts.len());
     for agents in counts {
@@ -56,7 +52,7 @@ pub async fn idle(program: &Path, dir: &Path, counts: &[usize]) -> Result<Idle, 
     Ok(Idle { bench: "idle", rows })
 }
 
-/// The growth that a child of this program measures with this many agents.
+/// Measures the memory growth for `agents` agents in a child process.
 async fn grown(program: &Path, dir: &Path, agents: usize) -> Result<f64, UserError> {
     let defect = |detail: String| {
         UserError::new(
@@ -74,7 +70,7 @@ async fn grown(program: &Path, dir: &Path, agents: usize) -> Result<f64, UserErr
             "--dir",
         ])
         .arg(dir)
-        // Freed pages go back at once, so that what is held is what is needed.
+        // Return freed pages to the OS at once, so that resident memory reflects actual use.
         .env("MIMALLOC_PURGE_DELAY", "0")
         .kill_on_drop(true)
         .output();
@@ -86,11 +82,11 @@ async fn grown(program: &Path, dir: &Path, agents: usize) -> Result<f64, UserErr
         .map_err(|_| defect(complaint.trim().to_owned()))
 }
 
-/// Lets a job fan out to one agent that never gets its answer and many that wait for its place; answers by how many
-/// bytes this process grew.
+/// Runs a job with one agent whose model never responds and many that wait for its slot. Returns this process's memory
+/// growth in bytes.
 pub async fn parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
     let rig = Rig::with_documents(dir, "idle", agents).await?;
-    // A small job first: the parts of the tree that every job needs are not counted.
+    // Run a small job first, to exclude the parts of the supervision tree that every job needs.
     let mut warm = rig.node.submit(noop_job(8, 8)?).await?;
     warm.watch.end().await;
     let spec = parked_job(&rig.dir)?;
@@ -98,7 +94,7 @@ pub async fn parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
     let mut run = rig.node.submit(spec).await?;
     while let Some(update) = run.watch.next().await? {
         let JobUpdate::Events(frame) = update else { break };
-        // The one agent asks its model: all the others are known, and wait.
+        // Once the active agent calls its model, all other tasks exist and are waiting.
         if frame.events.iter().any(|event| event.kind() == "budget_reserved") {
             break;
         }

@@ -1,4 +1,4 @@
-//! `bench lifecycle`: many jobs of one no-op task each, from their spec to their durable end.
+//! `bench lifecycle`: many jobs with one no-op task each, from submission to durable end.
 
 use std::time::Duration;
 
@@ -12,32 +12,28 @@ use super::floor::Batches;
 use super::process::cpu_seconds;
 use super::{BenchOptions, Rig, Spread, noop_job, quantile, recorder, scraped};
 
-/// What one job costs.
+/// The cost of one job.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Lifecycle {
-    /// `lifecycle`.
     pub bench: &'static str,
-    /// Jobs of one repetition.
+    /// Number of jobs per repetition.
     pub n: usize,
-    /// Counted repetitions.
     pub repetitions: usize,
-    /// Jobs at once.
+    /// Number of concurrent jobs.
     pub parallel: usize,
-    /// Jobs a second.
     pub jobs_per_second: Spread,
-    /// Milliseconds from the submission of a job to its durable end, half of the jobs.
+    /// Median time from a job's submission to its durable end.
     pub job_ms_p50: f64,
-    /// The same, 99 of 100 jobs.
     pub job_ms_p99: f64,
-    /// Microseconds of processor time for a job, all threads together.
+    /// Summed over all threads.
     pub cpu_us_per_job: Spread,
-    /// Bytes of journal for a job.
+    /// Journal bytes per job.
     pub bytes_per_job: f64,
-    /// Appends in one commit, on average: commits are shared between jobs.
+    /// The mean size of a group commit, which is shared between jobs.
     pub appends_per_commit: f64,
-    /// Jobs a second if the disk were all: the same bytes, synced in batches of that size, to a plain file.
+    /// The disk's limit: the same bytes, written to a plain file and synced in batches of `appends_per_commit`.
     pub floor_jobs_per_second: Spread,
-    /// Our rate as a share of the floor's, pair by pair.
+    /// The pairwise ratio of the runtime's rate to the floor's.
     pub ratio_to_floor: Spread,
 }
 
@@ -49,7 +45,7 @@ struct Repetition {
     job_ms: Vec<f64>,
 }
 
-/// Runs the bench.
+/// Runs `bench lifecycle`.
 pub async fn lifecycle(options: &BenchOptions) -> Result<Lifecycle, UserError> {
     let counts = recorder();
     let rig = Rig::start(&options.dir, "lifecycle").await?;
@@ -67,7 +63,7 @@ pub async fn lifecycle(options: &BenchOptions) -> Result<Lifecycle, UserError> {
             .unwrap_or_default();
         per_commit = ((after.1 - before.1) / (after.0 - before.0).max(1.0)).max(1.0);
         floor(&rig, &job_ids, per_commit, &mut outcome).await?;
-        // The first one warms up.
+        // The first repetition is a warm-up.
         if repetition > 0 {
             measured.push(outcome);
         }
@@ -76,7 +72,7 @@ pub async fn lifecycle(options: &BenchOptions) -> Result<Lifecycle, UserError> {
     Ok(report(options, &measured, per_commit))
 }
 
-/// Commits so far, and appends in them.
+/// Returns the number of commits so far and the total number of appends in them.
 fn commits(scrape: &str) -> (f64, f64) {
     let count = scraped(scrape, "anthill_store_batch_appends_count").unwrap_or_default();
     (

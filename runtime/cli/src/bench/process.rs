@@ -1,7 +1,8 @@
-//! What a process has used, as the kernel counts it.
+//! CPU time and memory usage of processes, as reported by the kernel.
 //!
-//! Of this process a clock tells the processor time to the nanosecond, ended threads included. For another one the kernel has no
-//! such clock that safe code can read, and its sum for the process goes by ticks of ten milliseconds; so its threads are asked.
+//! For this process, a clock gives the CPU time in nanoseconds, including exited threads. Safe code cannot read such a
+//! clock for another process, and the kernel's per-process total has a resolution of 10 ms, so its threads' times are
+//! summed instead.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -9,15 +10,15 @@ use std::fs;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// This process, among those of which the kernel tells.
+/// The name of this process in `/proc`.
 const OWN: &str = "self";
 
-/// Seconds of processor time of this process, user and system together.
+/// Returns this process's CPU time, user plus system.
 pub(super) fn cpu_seconds() -> f64 {
     seconds_of(ClockId::ProcessCPUTime)
 }
 
-/// The same of the thread that asks.
+/// Returns the calling thread's CPU time.
 pub(super) fn thread_cpu_seconds() -> f64 {
     seconds_of(ClockId::ThreadCPUTime)
 }
@@ -27,15 +28,15 @@ fn seconds_of(clock: ClockId) -> f64 {
     spent.tv_sec as f64 + spent.tv_nsec as f64 / 1e9
 }
 
-/// The processor time of this process and of another one, at a moment.
+/// A snapshot of the CPU time of this process and one other.
 pub(super) struct CpuTimes {
     own: f64,
-    /// Of each thread of the other one.
+    /// CPU seconds of each thread of the other process.
     threads: BTreeMap<OsString, f64>,
 }
 
 impl CpuTimes {
-    /// That of now. Nothing is known of the other one where the kernel does not tell.
+    /// Takes a snapshot. The other process counts as zero if `/proc` has no data for it.
     pub(super) fn beside(process: &str) -> Self {
         let threads = fs::read_dir(format!("/proc/{process}/task"));
         let threads = threads.into_iter().flatten().flatten().filter_map(|thread| {
@@ -49,13 +50,13 @@ impl CpuTimes {
         }
     }
 
-    /// Seconds that both have taken since an earlier moment. A thread that has ended since then was idle for long, and takes
-    /// nothing back of what it had done before.
+    /// Returns the CPU seconds that both processes have used since `before`. A thread that has exited since then had
+    /// long been idle, so it counts as zero.
     pub(super) fn since(&self, before: &Self) -> f64 {
         self.own - before.own + self.of_other_since(before)
     }
 
-    /// Returns the same for the other process alone.
+    /// Like [`Self::since`], but only for the other process.
     pub(super) fn of_other_since(&self, before: &Self) -> f64 {
         let further = self.threads.iter().map(|(thread, seconds)| {
             let known = before.threads.get(thread).copied();
@@ -65,22 +66,22 @@ impl CpuTimes {
     }
 }
 
-/// Bytes of memory that this process holds; 0 where the kernel does not tell.
+/// Returns this process's resident memory, or 0 if it is unavailable.
 pub(super) fn resident_bytes() -> f64 {
     resident_bytes_of(OWN)
 }
 
-/// The same of the process with this number.
+/// Like [`resident_bytes`], but for the process with this PID.
 pub(super) fn resident_bytes_of(process: &str) -> f64 {
     status_bytes(process, "VmRSS:")
 }
 
-/// The most memory that this process has held so far, in bytes; 0 where the kernel does not tell.
+/// Returns this process's peak resident memory, or 0 if it is unavailable.
 pub(super) fn peak_bytes() -> f64 {
     peak_bytes_of(OWN)
 }
 
-/// The same of the process with this number.
+/// Like [`peak_bytes`], but for the process with this PID.
 pub(super) fn peak_bytes_of(process: &str) -> f64 {
     status_bytes(process, "VmHWM:")
 }

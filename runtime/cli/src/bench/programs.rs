@@ -1,5 +1,5 @@
-//! `bench programs`: one job whose tasks are filters (`cat`), beside the same filter started by hand, and confined as that
-//! of a task is but without a job.
+//! `bench programs`: one job whose tasks are filters (`cat`), compared with spawning the filter directly, and with
+//! spawning it in a task's sandbox without a job.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -18,28 +18,26 @@ use super::process::cpu_seconds;
 use super::{BenchOptions, Rig, Spread, lay_out};
 use crate::bundles;
 
-/// What a program of a role costs.
+/// The cost of running a role's program.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Programs {
-    /// `programs`.
     pub bench: &'static str,
-    /// Programs of one job.
+    /// Number of programs per job.
     pub n: usize,
-    /// Counted repetitions.
     pub repetitions: usize,
-    /// Programs at once.
+    /// Number of concurrent programs.
     pub parallel: usize,
-    /// Programs a second, from the submission of the job to its durable end.
+    /// Measured from the job's submission to its durable end.
     pub starts_per_second: Spread,
-    /// The same program a second, started by hand with the same input, as many at once.
+    /// The rate when the program is spawned directly, with the same input and concurrency.
     pub bare_per_second: Spread,
-    /// Our rate as a share of the bare one, pair by pair.
+    /// The pairwise ratio of the job's rate to the bare rate.
     pub ratio_to_bare: Spread,
-    /// The same program a second, started and confined by the runtime without a job, as many at once.
+    /// The rate when the runtime spawns and sandboxes the program without a job, at the same concurrency.
     pub confined_per_second: Spread,
-    /// That rate as a share of the bare one, pair by pair.
+    /// The pairwise ratio of the confined rate to the bare rate.
     pub confined_to_bare: Spread,
-    /// Microseconds of processor time of the runtime for a program.
+    /// The runtime's own CPU time per program.
     pub cpu_us_per_program: Spread,
 }
 
@@ -50,7 +48,7 @@ struct Repetition {
     cpu: f64,
 }
 
-/// The files of a bundle with one role, which gives back what it reads.
+/// A bundle with one role, which echoes its input.
 const FILES: [(&str, &str); 2] = [
     ("bundle.toml", "name = \"bench\"\n"),
     (
@@ -59,18 +57,18 @@ const FILES: [(&str, &str); 2] = [
     ),
 ];
 
-/// Runs the bench.
+/// Runs `bench programs`.
 pub async fn programs(options: &BenchOptions) -> Result<Programs, UserError> {
     let rig = Rig::start(&options.dir, "programs").await?;
     let spec = job(&rig, options)?;
     let host = Arc::new(bundles::host(&rig.dir.join("confined")));
     let mut measured = Vec::new();
-    // The first one warms up.
+    // The first repetition is a warm-up.
     for _ in 0..=options.repetitions {
         measured.push(once(&rig, &spec, &host, options).await?);
     }
     measured.remove(0);
-    // It ends what watches its programs.
+    // Dropping the host stops the watchdog of its programs.
     drop(host);
     rig.stop().await?;
     let n = options.n as f64;
@@ -142,7 +140,7 @@ fn item(index: usize) -> String {
     format!("item {index}")
 }
 
-/// Starts the filter so often, some at a time, each with what a task of the job reads.
+/// Spawns the filter `n` times, `parallel` at a time, with the same inputs as the job's tasks.
 fn start_bare(n: usize, parallel: usize) -> Result<(), UserError> {
     let one = |index: usize| {
         let mut child = Command::new("cat")
@@ -167,7 +165,7 @@ fn start_bare(n: usize, parallel: usize) -> Result<(), UserError> {
     started.map_err(|error| UserError::new(&codes::DEFECT, format!("`cat` cannot be started: {error}")))
 }
 
-/// Starts the filter in the same way, but as the runtime starts it for a task.
+/// Like [`start_bare`], but spawns the filter as the runtime does for a task.
 async fn start_confined(host: &Arc<Host>, n: usize, parallel: usize) -> Result<(), UserError> {
     let indices = stream::iter((0..n).map(Ok::<usize, UserError>));
     let started = indices.try_for_each_concurrent(parallel, |index| one_confined(Arc::clone(host), index));

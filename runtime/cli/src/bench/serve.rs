@@ -1,9 +1,10 @@
-//! `bench serve`: what it costs to ask a daemon over HTTP instead of a node in the own process.
+//! `bench serve`: the overhead of calling a daemon over HTTP instead of an embedded node.
 //!
-//! The daemon is this program as a child. It and an embedded node have the same configuration and begin with the same empty data
-//! directory; they do the same jobs by turns, so each figure is a comparison within a turn. Processor time is that of both processes,
-//! but for the thread on which the server of the model and the callers of the daemon run: what a caller takes depends on its client, and
-//! is told apart. What the daemon's metrics take counts, which an embedded node does not keep.
+//! The daemon is a child process of this executable. It and the embedded node have the same configuration and start
+//! with empty data directories. They run the same jobs alternately, so each result is a comparison within one round.
+//! CPU time covers both processes, except for the thread that runs the model server and the daemon's callers: a
+//! caller's cost depends on its client, and is reported separately. The cost of the daemon's metrics is included,
+//! although an embedded node records none.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -35,51 +36,49 @@ mod jobs;
 mod start;
 mod watchers;
 
-/// The documents of jobs: a folder beside the configuration, and the name by which the daemon's callers know it.
+/// The jobs' input folder, next to the configuration file. Also the name by which the daemon's callers refer to it.
 const DOCUMENTS: &str = "documents";
 
-/// Connections beside those of agents and watchers.
+/// Connections allowed beyond one per agent and watcher.
 const FURTHER_CONNECTIONS: usize = 64;
 
-/// How much the bench does.
+/// Options of `bench serve`.
 #[derive(Debug, Clone)]
 pub struct ServeOptions {
-    /// The tasks of one job, and what all parts have in common.
+    /// The number of tasks per job, and the options that all parts share.
     pub common: BenchOptions,
-    /// This program.
+    /// The path of this executable.
     pub program: PathBuf,
-    /// Agents at once, each in a job of its own.
+    /// Number of concurrent agents, each in its own job.
     pub agents: usize,
-    /// Watchers of one job.
+    /// Number of watchers of one job.
     pub watchers: usize,
-    /// Jobs that an earlier daemon has left open.
+    /// Number of unfinished jobs left by a previous daemon.
     pub open_jobs: usize,
 }
 
-/// What a daemon costs.
+/// The overhead of a daemon.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Served {
-    /// `serve`.
     pub bench: &'static str,
-    /// Counted repetitions.
     pub repetitions: usize,
-    /// From its start to its first work.
+    /// The time until the daemon is ready.
     pub start: Start,
     /// One job of many no-op tasks.
     pub tasks: ServedTasks,
-    /// The same job with watchers.
+    /// One job of many no-op tasks, with watchers.
     pub watchers: Watchers,
     /// Many jobs of one agent each.
     pub agents: ServedAgents,
 }
 
-/// Runs the bench.
+/// Runs `bench serve`.
 pub async fn serve(options: &ServeOptions) -> Result<Served, UserError> {
     let pair = Box::pin(Pair::start(options)).await?;
     let agents = Box::pin(jobs::agents(&pair, options)).await?;
     let tasks = Box::pin(jobs::tasks(&pair, options)).await?;
     pair.stop().await?;
-    // Another pair: what follows is for the daemon alone, whose memory is measured as well.
+    // Use a fresh pair, because the rest measures only the daemon, including its memory.
     let pair = Box::pin(Pair::start(options)).await?;
     let served = Served {
         bench: "serve",
@@ -93,22 +92,21 @@ pub async fn serve(options: &ServeOptions) -> Result<Served, UserError> {
     Ok(served)
 }
 
-/// A daemon and an embedded node, and what both of them have.
+/// A daemon and an embedded node, with their shared fixtures.
 struct Pair {
     daemon: Daemon,
-    /// The daemon, as callers with the key of its admin see it.
+    /// A client of the daemon, with its admin key.
     colony: Colony,
     embedded: OwnNode,
-    /// The node of `embedded`, for many runs at once.
+    /// The node of `embedded`, shared between concurrent runs.
     node: Arc<Node>,
     server: ChatServer,
-    /// The configuration.
     config: PathBuf,
-    /// Removed when the rest is gone.
+    /// Declared last, so that it is dropped last.
     folder: TempDir,
 }
 
-/// Who carries a job out.
+/// The node that runs a job.
 #[derive(Clone, Copy)]
 enum Host {
     Daemon,
@@ -148,7 +146,7 @@ impl Pair {
         })
     }
 
-    /// How a job for this host names its documents.
+    /// Returns the path by which a job on `host` refers to its documents.
     fn documents(&self, host: Host) -> PathBuf {
         match host {
             Host::Daemon => PathBuf::from(DOCUMENTS),
@@ -156,7 +154,7 @@ impl Pair {
         }
     }
 
-    /// Carries a job out, and hears of nothing but its end.
+    /// Runs a job, and waits only for its end.
     fn run(&self, host: Host, spec: JobSpec) -> BoxFuture<'static, Result<(), UserError>> {
         match host {
             Host::Daemon => {
@@ -170,7 +168,7 @@ impl Pair {
         }
     }
 
-    /// Waits until the tables of all jobs are written: their cost belongs to the jobs.
+    /// Waits until the query tables of all jobs are written, since that is part of the jobs' cost.
     async fn settle(&self, host: Host) -> Result<(), UserError> {
         let newest = JobFilter {
             rows_max: 1,
@@ -183,7 +181,7 @@ impl Pair {
         Ok(())
     }
 
-    /// The processor time of both processes.
+    /// Takes a snapshot of both processes' CPU time.
     fn cpu_times(&self) -> CpuTimes {
         CpuTimes::beside(&self.daemon.process())
     }
@@ -194,7 +192,7 @@ impl Pair {
     }
 }
 
-/// What both hosts are told.
+/// Returns the configuration of both hosts.
 fn config(options: &ServeOptions, server: &ChatServer) -> serde_json::Value {
     json!({
         "telemetry": { "metrics_addr": "127.0.0.1:0" },
@@ -209,7 +207,7 @@ fn config(options: &ServeOptions, server: &ChatServer) -> serde_json::Value {
             "jobs_max": options.agents + 1,
             "agents_max": options.agents,
             "connections_max": options.agents + options.watchers + FURTHER_CONNECTIONS,
-            // One caller stands for all of them.
+            // One key makes all requests.
             "requests_per_second_max": 1_000_000,
             "folders": { DOCUMENTS: DOCUMENTS },
         },

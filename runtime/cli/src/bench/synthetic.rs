@@ -1,12 +1,11 @@
-//! Made-up documents, so that a bench measures agents and not a disk full of files.
+//! Synthetic documents, so that a benchmark measures agents and not file I/O.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Structure};
 use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
 
-/// A number of documents of one sentence each.
+/// A source of identical one-sentence documents.
 pub(super) struct SyntheticSources {
-    /// How many.
     pub(super) documents: usize,
 }
 

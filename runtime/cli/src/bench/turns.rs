@@ -1,8 +1,8 @@
-//! Two ways to do the same work, measured by turns.
+//! Interleaved measurement of two variants of the same work.
 //!
-//! On a machine that others use as well, single measurements differ by more than what is asked of the two ways. So a turn goes one
-//! way, twice the other way, and the first way again: what changes steadily meanwhile, and what work leaves to be done behind it, is
-//! counted for both alike. Rejected: pairs in one order, in which the second way always bore what the first had left behind.
+//! On a shared machine, the noise of single measurements exceeds the difference being tested. Each round therefore runs
+//! the variants in the order A, B, B, A, so that steady drift and leftover background work affect both equally. With
+//! pairs in a fixed order, the second variant would always pay for the first one's leftovers.
 
 use std::sync::Arc;
 
@@ -13,17 +13,16 @@ use tokio::task::JoinSet;
 
 use super::quantile;
 
-/// Counted turns for each repetition that is asked for.
 const TURNS: usize = 2;
 
-/// What some runs at once have taken, in seconds.
+/// The times of a set of concurrent runs, in seconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Taken {
-    /// Processor time of all of them.
+    /// Total CPU time of the runs.
     pub(super) cpu: f64,
-    /// That of their surroundings, such as callers and the server of a model, where it is counted apart.
+    /// CPU time of the harness, such as callers and the model server, if it is counted separately.
     pub(super) cpu_around: f64,
-    /// From the beginning to the end of the middle one.
+    /// Wall time of the median run.
     pub(super) wall: f64,
 }
 
@@ -37,10 +36,10 @@ impl Taken {
     }
 }
 
-/// What the one way and the other way have taken in a turn.
+/// The times of the first and the second variant in one round.
 pub(super) type Turn = [Taken; 2];
 
-/// Measures two ways by turns. The first turn warms up and is not counted.
+/// Measures two variants in interleaved rounds. The first round is an uncounted warm-up.
 pub(super) async fn by_turns<W, F>(
     repetitions: usize,
     [one, other]: [W; 2],
@@ -62,8 +61,8 @@ where
     Ok(turns)
 }
 
-/// Has some runs go on at once, and answers how long the middle one takes, in seconds. Each is a task of its own: the thread of the
-/// bench would else be woken for each frame of a job of this process, and for none of a daemon's.
+/// Executes `runs` concurrently and returns their median duration in seconds. Each is spawned as a task. Otherwise the
+/// benchmark's thread would wake for every frame of an in-process job, but for none of a daemon's.
 pub(super) async fn all_at_once<F>(
     clock: &Arc<dyn Clock>,
     runs: impl Iterator<Item = F>,

@@ -1,9 +1,9 @@
-//! `bench watched`: what metrics and traces take of the processor, beside the same work without them.
+//! `bench watched`: the CPU overhead of metrics and traces.
 //!
-//! Two nodes of this process do the same by turns. A process has one recorder for good, so the one of a daemon is installed and
-//! hears of nothing while it is switched off. Once for each measurement it is read, as Prometheus does. Traces go to a collector
-//! that throws them away, and a measurement ends when it has taken the last of them. Elsewhere it is another program, so its thread
-//! is not counted. Two daemons were no choice: each has metrics.
+//! Two in-process nodes run the same work alternately. Two daemons cannot be used, because a daemon always has metrics.
+//! A process's recorder cannot be replaced, so the daemon's recorder is installed behind a switch. It is scraped once
+//! per measurement, as Prometheus would. Traces go to a collector that discards them, and a measurement ends when the
+//! collector has received the last one. A real collector is another process, so its thread is not counted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,36 +29,35 @@ use crate::metrics::SPANS;
 use crate::services::traces::Traces;
 use crate::telemetry;
 
-/// Jobs of no-op tasks at once: beside their work, the first and the last word to the collector are next to nothing.
+/// The number of concurrent no-op jobs, enough to make the first and last requests to the collector negligible.
 const JOBS: usize = 5;
 
-/// The aim: the most processor time as a multiple of that without metrics and traces.
+/// The maximum ratio of CPU time with metrics and traces to CPU time without them.
 const AIM_RATIO: f64 = 1.05;
 
-/// What metrics and traces take.
+/// The CPU overhead of metrics and traces.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Watched {
-    /// `watched`.
     pub bench: &'static str,
-    /// No-op tasks of one measurement.
+    /// Number of no-op tasks per measurement.
     pub tasks: usize,
-    /// Microseconds of processor time for a task, without metrics and traces.
+    /// Measured without metrics and traces.
     pub cpu_us_per_task: Spread,
-    /// The same with them, as a multiple, turn by turn.
+    /// The ratio of a task's CPU time with metrics and traces to that without, per round.
     pub cpu_ratio_of_tasks: Middle,
-    /// Agents at once, each in a job of its own.
+    /// Number of concurrent agents, each in its own job.
     pub agents: usize,
-    /// Milliseconds of processor time for a run, the server of the model included, without metrics and traces.
+    /// Measured without metrics and traces. Includes the model server.
     pub cpu_ms_per_run: Spread,
-    /// The same with them, as a multiple, turn by turn.
+    /// The ratio of an agent run's CPU time with metrics and traces to that without, per round.
     pub cpu_ratio_of_runs: Middle,
-    /// The aim for both.
+    /// The target for both ratios.
     pub cpu_ratio_max: f64,
-    /// Spans that the collector has taken, over all measurements.
+    /// Spans that the collector received, over all measurements.
     pub spans: f64,
 }
 
-/// Runs the bench.
+/// Runs `bench watched`.
 pub async fn watched(options: &BenchOptions, agents: usize) -> Result<Watched, UserError> {
     let server = ChatServer::start(CALLS).await?;
     let plain = Place::start(options, "plain", models(&server, agents)).await?;
@@ -92,22 +91,22 @@ pub async fn watched(options: &BenchOptions, agents: usize) -> Result<Watched, U
     })
 }
 
-/// Processor time without metrics and traces, as a multiple of `unit` seconds.
+/// Returns the CPU time without metrics and traces, in units of `unit` seconds.
 fn without(turns: &[Turn], unit: f64) -> Spread {
     Spread::of(turns.iter().map(|[_, plain]| plain.cpu / unit).collect())
 }
 
-/// Processor time with them as a multiple of that without.
+/// Returns the ratio of CPU time with metrics and traces to that without.
 fn ratio(turns: &[Turn]) -> Middle {
     Middle::of(turns.iter().map(|[told, plain]| told.cpu / plain.cpu).collect())
 }
 
-/// A node at work.
+/// One of the two nodes being compared.
 struct Place {
     rig: Rig,
-    /// The node of `rig`, for many runs at once.
+    /// The node of `rig`, shared between concurrent runs.
     node: Arc<Node>,
-    /// What is told of its work; nothing where that goes on without metrics and traces.
+    /// `None` for the baseline node.
     telemetry: Option<Telemetry>,
 }
 
@@ -122,7 +121,7 @@ impl Place {
     }
 }
 
-/// Has a node carry out jobs at once, which are made for its folder.
+/// Measures concurrent jobs on a node. `jobs` builds them from the node's directory.
 async fn measure(
     place: &Place,
     jobs: &impl Fn(&Path) -> Result<Vec<JobSpec>, UserError>,
@@ -140,7 +139,7 @@ async fn measure(
         rows_max: 1,
         ..JobFilter::default()
     };
-    // By then the tables of all jobs are written.
+    // This read waits until the query tables of all jobs are written.
     rig.store.jobs(newest).await?;
     if let Some(telemetry) = telemetry {
         telemetry.end(traces).await;
@@ -153,7 +152,7 @@ async fn measure(
     })
 }
 
-/// Seconds of processor time of this process so far, without those of the collector.
+/// Returns this process's CPU seconds so far, excluding the collector's thread.
 async fn cpu_without_collector(telemetry: Option<&Telemetry>) -> f64 {
     let of_collector = match telemetry {
         Some(telemetry) => telemetry.collector.cpu_seconds().await,
@@ -162,17 +161,17 @@ async fn cpu_without_collector(telemetry: Option<&Telemetry>) -> f64 {
     cpu_seconds() - of_collector
 }
 
-/// Metrics and traces of a node.
+/// The metrics and traces of a node.
 struct Telemetry {
     metrics: PrometheusHandle,
     is_on: Arc<AtomicBool>,
     collector: ChatServer,
-    /// Names the collector.
+    /// A configuration whose trace endpoint is the collector.
     config: Config,
 }
 
 impl Telemetry {
-    /// Installs the recorder of the process, switched off.
+    /// Installs the global recorder, switched off.
     fn install(rig: &Rig, collector: ChatServer) -> Result<Self, UserError> {
         let defect = |error: &dyn std::fmt::Display| UserError::new(&codes::DEFECT, error);
         let recorder = telemetry::recorder().map_err(|error| defect(&error))?;
@@ -194,13 +193,13 @@ impl Telemetry {
         })
     }
 
-    /// Has everything told that the node does from now on.
+    /// Enables metrics and starts exporting traces.
     fn begin(&self, rig: &Rig) -> Result<Option<Traces>, UserError> {
         self.is_on.store(true, Ordering::Relaxed);
         Traces::start(&self.config, Arc::clone(&rig.store) as _, None, &rig.clock)
     }
 
-    /// Returns when all of it was told.
+    /// Flushes the traces, scrapes the metrics once, and disables them.
     async fn end(&self, traces: Option<Traces>) {
         if let Some(traces) = traces {
             traces.end().await;
@@ -209,14 +208,14 @@ impl Telemetry {
         self.is_on.store(false, Ordering::Relaxed);
     }
 
-    /// How many spans the collector has taken.
+    /// Returns the number of spans sent to the collector.
     fn spans(&self) -> f64 {
         let name = format!("{SPANS}{{outcome=\"sent\"}}");
         scraped(&self.metrics.render(), &name).unwrap_or_default()
     }
 }
 
-/// The recorder of a daemon, which can be switched off: then metrics go where they go in a process without one.
+/// The daemon's recorder behind a switch. While it is off, metrics are no-ops, as in a process without a recorder.
 struct SwitchedRecorder {
     recorder: PrometheusRecorder,
     is_on: Arc<AtomicBool>,

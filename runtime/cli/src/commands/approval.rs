@@ -18,7 +18,7 @@ use crate::{tables, words};
 
 pub(super) mod bulk;
 
-/// `anthill approval`.
+/// The subcommands of `anthill approval`.
 #[derive(Debug, Subcommand)]
 pub enum ApprovalCommand {
     /// List the calls that wait for approval, oldest job first
@@ -66,7 +66,6 @@ pub enum ApprovalCommand {
     },
 }
 
-/// Runs one of the commands.
 pub(super) fn perform(
     common: &Common,
     command: ApprovalCommand,

@@ -1,4 +1,4 @@
-//! `anthill artifact`: what jobs made, version by version.
+//! `anthill artifact`: lists, shows, follows and compares the versions of a job's artifacts.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -23,13 +23,12 @@ use crate::console::{Console, Failure};
 use crate::view::older_names;
 use crate::{blocking, connect, tables, words};
 
-/// Lines around a change.
+/// Unchanged lines shown around a change in a diff.
 const CONTEXT_LINES: usize = 3;
 
-/// The job whose bodies are read.
+/// A job and the service through which its blobs are read.
 type Job<'a> = (&'a dyn JobReads, JobId);
 
-/// Carries out one of the commands.
 pub(super) fn perform(
     common: &Common,
     command: ArtifactCommand,
@@ -71,15 +70,15 @@ pub(super) fn perform(
     })
 }
 
-/// A version of an artifact, as the tasks of a job have it.
+/// An artifact version, with details of the task that owns it.
 struct HeldVersion {
     row: ArtifactRow,
-    /// Its node, and what that works on there.
+    /// The owning task's plan node.
     node: Option<String>,
     item: Option<String>,
-    /// The job that has made it, where its work was taken over from there.
+    /// The earlier job that produced this version, if it was reused.
     reused_from: Option<JobId>,
-    /// The node that has proposed it, where that is not its own.
+    /// The plan node that proposed this version, if that was not the owning task.
     proposer: Option<String>,
 }
 
@@ -96,7 +95,8 @@ impl HeldVersion {
         }
     }
 
-    /// What reviews said of it. What came of a proposal was reviewed with that.
+    /// Summarizes the reviews. A version that came from a proposal was reviewed as that proposal, so its proposer is
+    /// named instead.
     fn reviewed(&self) -> String {
         match &self.proposer {
             Some(node) if self.node.is_none() => format!("changed by {node}"),
@@ -114,7 +114,7 @@ impl HeldVersion {
     }
 }
 
-/// What the tasks of a job have posted, and behind that what they have taken over from earlier jobs.
+/// Returns the versions that a job's tasks posted, followed by those reused from earlier jobs.
 async fn held(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<HeldVersion>, Failure> {
     let tasks = jobs.tasks(job_id).await?;
     let owners: HashMap<TaskId, &TaskRow> = tasks.iter().map(|task| (task.task_id, task)).collect();
@@ -126,7 +126,7 @@ async fn held(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<HeldVersion>, Fa
             let by = change.filter(|change| change.by != row.version.owner);
             let proposer = by.and_then(|change| owners.get(&change.by));
             HeldVersion {
-                // A task that was done again here has its own work as well.
+                // Posted by this job, even if the task reused earlier work before it was redone.
                 reused_from: None,
                 proposer: proposer.map(|task| task.node.clone()),
                 ..HeldVersion::of(row, task)
@@ -141,7 +141,7 @@ async fn held(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<HeldVersion>, Fa
         }
         let made = earlier[&reuse.job_id].get(&reuse.task_id);
         let made = made.map_or(&[][..], Vec::as_slice);
-        // What its task has made since was not taken over.
+        // Later versions by the original task were not reused.
         let taken = made.iter().rposition(|row| Some(row.version.body) == task.output);
         let taken = taken.map_or(&[][..], |last| &made[..=last]);
         versions.extend(taken.iter().map(|row| HeldVersion::of(row.clone(), Some(task))));
@@ -149,7 +149,7 @@ async fn held(jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<HeldVersion>, Fa
     Ok(versions)
 }
 
-/// What each task of an earlier job has made; nothing where that job is not there for the caller any more.
+/// Returns an earlier job's artifact versions by task. Empty if the caller can no longer find that job.
 async fn made_in(jobs: &dyn JobReads, job_id: JobId) -> Result<HashMap<TaskId, Vec<ArtifactRow>>, Failure> {
     let rows = match jobs.artifacts(job_id).await {
         Err(problem) if problem.code == &codes::JOB_NOT_FOUND => Vec::new(),
@@ -162,8 +162,8 @@ async fn made_in(jobs: &dyn JobReads, job_id: JobId) -> Result<HashMap<TaskId, V
     Ok(by_task)
 }
 
-/// The versions of the one artifact that is meant, with the job that has made them: only that is sure to name all their
-/// bodies.
+/// Returns the versions of the artifact that `artifact` identifies, and the job that produced them. Only that job is
+/// guaranteed to reference all their blobs.
 async fn versions_of(
     jobs: &dyn JobReads,
     job: &str,
@@ -222,7 +222,7 @@ async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u
     Ok(0)
 }
 
-/// Says why a version was rejected, where it was.
+/// Prints the reasons for each rejection of a version.
 fn tell_refusals(held: &HeldVersion, console: &mut Console) -> Result<(), Failure> {
     let version = &held.row.version;
     let refused = held.row.reviews.iter().filter(|review| !review.accepted());
@@ -244,7 +244,7 @@ fn tell_refusals(held: &HeldVersion, console: &mut Console) -> Result<(), Failur
     Ok(())
 }
 
-/// Prints what is posted behind a cursor until nothing more can come.
+/// Prints the versions posted after a cursor, until the job's run ends.
 async fn follow((jobs, job_id): Job<'_>, after: Cursor, console: &mut Console) -> Result<u8, Failure> {
     let mut updates = jobs.watch(job_id, after.frame.max(1)).await?;
     let mut labels = HashMap::new();
@@ -257,7 +257,7 @@ async fn follow((jobs, job_id): Job<'_>, after: Cursor, console: &mut Console) -
         for posted in Posted::all_in(&frame).filter(|posted| posted.cursor > after) {
             let owner = posted.version.owner;
             if !labels.contains_key(&owner) {
-                // Tasks are only ever added, behind those that are known.
+                // Tasks are append-only, so fetch only the new ones.
                 let new = labels.len() as u64..ALL_ROWS.end;
                 let tasks = jobs.tasks_at(job_id, new).await?;
                 labels.extend(tasks.into_iter().map(|task| (task.task_id, task.label)));
@@ -331,7 +331,7 @@ fn pick(versions: &[ArtifactRow], wanted: Option<u32>) -> Result<&ArtifactRow, F
 
 async fn show((jobs, job_id): Job<'_>, row: &ArtifactRow, console: &mut Console) -> Result<u8, Failure> {
     let body = jobs.body(job_id, row.version.body).await?;
-    // Citations count bytes of an extracted text, so programs get it unchanged.
+    // Citations are byte offsets into the extracted text, so programs must get it unchanged.
     let is_exact = row.version.contract == extracted::CONTRACT;
     if console.is_json() {
         let text = || String::from_utf8_lossy(body.bytes()).into();
@@ -345,13 +345,13 @@ async fn show((jobs, job_id): Job<'_>, row: &ArtifactRow, console: &mut Console)
     Ok(0)
 }
 
-/// A body as JSON where it is JSON, else as text.
+/// Parses a blob as JSON, falling back to a string.
 fn body_value(body: &Blob) -> Value {
     serde_json::from_slice(body.bytes())
         .unwrap_or_else(|_| String::from_utf8_lossy(body.bytes()).into_owned().into())
 }
 
-/// A body as people and line-wise comparisons want it: JSON with one value per line.
+/// Formats a blob for reading and for line diffs. JSON is pretty-printed.
 fn readable(body: &Blob) -> String {
     serde_json::from_slice::<Value>(body.bytes())
         .and_then(|value| serde_json::to_string_pretty(&value))

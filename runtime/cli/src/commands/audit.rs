@@ -1,5 +1,5 @@
-//! `anthill audit`: who has changed what, and the chain of the journal, checked from the first frame to the last. Both are asked of
-//! the daemon that holds the data directory, where there is one.
+//! `anthill audit`: lists the audit log and verifies the hash chains of journals. Both go through the data directory's
+//! daemon if one is running.
 
 pub(super) mod calls;
 
@@ -14,7 +14,7 @@ use crate::{blocking, boot, connect, tables, words};
 
 pub use calls::CallsArguments;
 
-/// Lists who has changed what: at most `limit` entries, with numbers below `before` where that is given.
+/// Lists at most `limit` audit log entries, with numbers below `before` if it is given.
 pub(super) fn list(
     common: &Common,
     before: Option<u64>,
@@ -27,7 +27,7 @@ pub(super) fn list(
         match connect::server(&setting, None).await? {
             Some(colony) => Ok(colony.upkeep.audit(before, limit).await?),
             None if dir.is_dir() => Ok(boot::open_control(dir)?.trail(None, before, limit).await?),
-            // To look makes no data directory.
+            // A read-only command must not create the data directory.
             None => {
                 let path = dir.display().to_string();
                 Err(StoreError::NoData { path }.into())
@@ -55,7 +55,7 @@ pub(super) fn list(
     Ok(0)
 }
 
-/// Walks one chain or all of them; a flaw is an error.
+/// Verifies the hash chain of one job or of all jobs. Any corruption is an error.
 pub(super) fn verify(common: &Common, job: Option<&str>, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {

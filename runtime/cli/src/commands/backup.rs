@@ -1,4 +1,4 @@
-//! `anthill backup` and `anthill restore`: the local data directory to one file, and back.
+//! `anthill backup` and `anthill restore`: saves the local data directory to one file, and restores it.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use crate::{blocking, boot, notices, words};
 
 mod report;
 
-/// `anthill backup`.
+/// The arguments of `anthill backup`.
 #[derive(Debug, Args)]
 pub struct BackupArguments {
     /// File to write
@@ -28,7 +28,7 @@ pub struct BackupArguments {
     replace: bool,
 }
 
-/// `anthill restore`.
+/// The arguments of `anthill restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArguments {
     /// File that `anthill backup` wrote
@@ -60,7 +60,7 @@ struct RestoreReport {
     file: String,
     backup: Manifest,
     data_dir: String,
-    /// False after a dry run or a refusal.
+    /// False after a dry run, or if the restore was rejected.
     restored: bool,
     /// The directory with the replaced data.
     replaced: Option<String>,
@@ -69,7 +69,6 @@ struct RestoreReport {
     warnings: Vec<String>,
 }
 
-/// Writes a backup.
 pub(super) fn backup(
     common: &Common,
     arguments: &BackupArguments,
@@ -108,7 +107,7 @@ pub(super) fn backup(
     Ok(0)
 }
 
-/// Verifies a backup, reports what it rolls back, and restores it if that was asked for.
+/// Verifies a backup, reports what it rolls back, and restores it unless this is a dry run.
 pub(super) fn restore(
     common: &Common,
     arguments: &RestoreArguments,
@@ -138,7 +137,7 @@ pub(super) fn restore(
             return Err(UserError::new(&codes::REPLACE_REQUIRED, message).into());
         }
         if arguments.hold {
-            // In the unpacked copy, so that no crash leaves restored data without the holds.
+            // Add the holds to the unpacked copy, so that a crash cannot leave restored data without them.
             let mut config = setting.config.clone();
             config.data.dir = restore.unpacked().path();
             config.cluster.store = None;
@@ -158,7 +157,7 @@ const HELD: &str = "writes and triggers are held until `anthill resume effects` 
 const LOST: &str = "everything since the backup is lost, including spending, revocations of keys, nodes and lessons, and \
                     erasures: repeat these, and lower the budgets for the current period";
 
-/// Holds the work in a cluster's restored database.
+/// Holds writes and triggers in a cluster's restored database.
 fn hold_database(common: &Common, console: &mut Console) -> Result<u8, Failure> {
     let mut config = common.begin(None)?.config;
     let missing = || {
@@ -240,7 +239,7 @@ fn show(report: &RestoreReport, setting: &Setting, console: &mut Console) -> Res
     Ok(0)
 }
 
-/// Loads the configuration of a command that never uses a daemon. A typed `--server` was already refused.
+/// Loads the settings of a command that never uses a daemon. A typed `--server` has already been rejected.
 pub(super) fn local(common: &Common, command: &str) -> Result<Setting, Failure> {
     let setting = common.begin(None)?;
     if let Some(server) = &setting.server {
@@ -252,7 +251,7 @@ pub(super) fn local(common: &Common, command: &str) -> Result<Setting, Failure> 
     Ok(setting)
 }
 
-/// The same for a command that does not work on the directory of a cluster's node.
+/// Like [`local`], but fails on the data directory of a cluster node.
 fn single(common: &Common, command: &str) -> Result<Setting, Failure> {
     let setting = local(common, command)?;
     if anthill_store::NodeDirectory::is_marked(&setting.config.data.dir) {

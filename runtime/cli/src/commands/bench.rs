@@ -1,4 +1,4 @@
-//! `anthill bench`: figures of the runtime itself.
+//! `anthill bench`: runs the runtime's benchmarks and prints their results.
 
 use std::path::{Path, PathBuf};
 
@@ -16,16 +16,15 @@ use crate::{blocking, tables};
 
 mod lab;
 
-/// Tasks of one job at once where the command does not say how many: a fleet of usual size.
+/// The default number of concurrent tasks in one job, a typical number of workers.
 const TASKS_AT_ONCE: u32 = 16;
 
-/// Jobs at once where the command does not say how many: enough to share commits.
+/// The default number of concurrent jobs, enough to share commits.
 const JOBS_AT_ONCE: u32 = 256;
 
-/// How many agents wait where the command does not say how many.
 const AGENTS: [usize; 2] = [10_000, 100_000];
 
-/// Runs one bench and prints its figures.
+/// Runs one benchmark and prints its results.
 pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     match command {
@@ -107,7 +106,7 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
     }
 }
 
-/// Runs a bench that starts daemons, and prints its figures.
+/// Runs a benchmark that starts daemons, and prints its results.
 fn on_daemon(
     work: impl Future<Output = Result<impl Serialize, UserError>>,
     console: &mut Console,
@@ -120,7 +119,7 @@ async fn effects(arguments: &EffectsBenchArguments) -> Result<impl Serialize + u
     bench::effects(&options, &program()?, arguments.waiting as usize).await
 }
 
-/// This program, for benches that start it as a child.
+/// Returns the path of this executable, for benchmarks that spawn it.
 fn program() -> Result<PathBuf, UserError> {
     std::env::current_exe().map_err(|error| UserError::new(&codes::DEFECT, error))
 }
@@ -129,7 +128,7 @@ fn measured<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, Fa
     blocking::block_on_all_cores(async { work.await.map_err(Failure::from) })
 }
 
-/// Drops a bench when a signal arrives, which kills its daemons and removes their data.
+/// Drops the benchmark when an OS signal arrives, which kills its daemons and removes their data.
 async fn until_signal<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, UserError> {
     let mut signals = Signals::listen()?;
     tokio::select! {
@@ -177,7 +176,7 @@ fn folder(dir: Option<&Path>) -> PathBuf {
     dir.unwrap_or(Path::new(".")).to_owned()
 }
 
-/// Prints the figures as JSON, or as a table of names and values.
+/// Prints the results as JSON, or as a table of names and values.
 fn show(figures: &impl Serialize, console: &mut Console) -> Result<u8, Failure> {
     if console.is_json() {
         console.document(figures)?;
@@ -220,7 +219,7 @@ fn rows(table: &mut Table, name: &str, value: &Value) {
     }
 }
 
-/// A figure with as many places as it deserves.
+/// Formats a value with three decimals, or with none from 100 upwards.
 fn rounded(value: f64) -> String {
     if value.abs() >= 100.0 {
         format!("{value:.0}")

@@ -1,4 +1,4 @@
-//! `anthill bundle`: bundles of roles as people write them.
+//! `anthill bundle`: checks, shows, lists and deploys bundles.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,10 +28,9 @@ use crate::{blocking, boot, bundles, connect, evals, tables, words};
 mod given;
 mod servers;
 
-/// Newest jobs whose bundles are listed.
+/// The number of most recent jobs whose bundles are listed.
 const JOBS_MAX: usize = 1000;
 
-/// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         BundleCommand::Check { dir } => check(&dir, &common.call(), console),
@@ -45,7 +44,7 @@ pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Con
     }
 }
 
-/// Says everything that is wrong with the bundle of a folder.
+/// Validates the bundle in `dir`, and prints all errors and warnings.
 fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> {
     let Reading {
         bundle,
@@ -58,7 +57,7 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
     let checked = policy::check_bundle(&bundle);
     flaws.extend(checked.err().map(|problem| flaw_of(POLICY, problem)));
     warnings.extend(policy_warnings(&bundle));
-    // They are jobs, which can be read only where the roles can.
+    // Evals are jobs, so they can be loaded only if the roles are valid.
     if flaws.is_empty() && dir.join(MANIFEST).is_file() && dir.join(evals::FOLDER).is_dir() {
         let problem = evals::ready(dir, dir, None).err();
         flaws.extend(problem.map(|problem| flaw_of(evals::FOLDER, problem)));
@@ -97,7 +96,7 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
     Ok(0)
 }
 
-/// An error as a flaw of a whole file.
+/// Converts an error to a violation that applies to a whole file.
 fn flaw_of(file: &str, problem: UserError) -> Flaw {
     Flaw {
         file: file.to_owned(),
@@ -120,7 +119,8 @@ fn policy_warnings(bundle: &Bundle) -> Vec<Flaw> {
     warnings.unwrap_or_default()
 }
 
-/// The bundle of a folder, or the one that a daemon has under that name. Where both are there, a typed `--server` decides.
+/// Loads a bundle from a directory, or by name from the daemon. If both exist, the directory wins unless `--server` was
+/// typed.
 fn meant(common: &Common, named: Option<&Path>) -> Result<Bundle, Failure> {
     let Some(named) = named else {
         if common.asks_server {
@@ -148,16 +148,16 @@ fn meant(common: &Common, named: Option<&Path>) -> Result<Bundle, Failure> {
     Ok(Bundle::clone(bundles::open(named)?.bundle()))
 }
 
-/// A bundle as programs are shown it.
+/// The JSON output of `bundle show`.
 #[derive(Serialize)]
 struct Shown<'a> {
     #[serde(flatten)]
     bundle: &'a Bundle,
-    /// What its roles, checks and tools are given.
+    /// The grants of the bundle's roles, checks and tools.
     given: Vec<Given>,
 }
 
-/// Prints who works in a bundle, and what each is given.
+/// Prints a bundle's roles, tools, grants and plans.
 fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
     let given = given::in_bundle(bundle);
     if console.is_json() {
@@ -173,7 +173,7 @@ fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
         description => format!(": {description}"),
     };
     console.line(format!("{}{version}{description}", bundle.name))?;
-    // A bundle may bring tools alone, or roles alone.
+    // A bundle may have only tools or only roles.
     for table in [roles(bundle), tools(bundle), writes(bundle), given::table(&given)] {
         if !table.is_empty() {
             console.line(format!("\n{}", tables::rows(&table)))?;
@@ -192,7 +192,7 @@ fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// The roles of a bundle, without those that stand for calls of its tools.
+/// Lists a bundle's roles, except those generated for calls of its tools.
 fn roles(bundle: &Bundle) -> Table {
     let mut table = tables::table(["ROLE", "RUN BY", "INPUT", "OUTPUT", "CHECKS", "DESCRIPTION"]);
     for (name, role) in bundle.roles.iter().filter(|(_, role)| !role.is_of_tool()) {
@@ -212,7 +212,6 @@ fn roles(bundle: &Bundle) -> Table {
     table
 }
 
-/// The tools that a bundle brings.
 fn tools(bundle: &Bundle) -> Table {
     let mut table = tables::table(["TOOL", "IMPLEMENTATION", "OUTPUT", "DESCRIPTION"]);
     for (name, tool) in &bundle.tools {
@@ -230,7 +229,7 @@ fn tools(bundle: &Bundle) -> Table {
     table
 }
 
-/// The tools that write, with their means of recovery.
+/// Lists the tools that write, with their means of recovery.
 fn writes(bundle: &Bundle) -> Table {
     let mut table = tables::table(["WRITE TOOL", "EFFECT", "KEY", "PROBE", "UNDO"]);
     for (name, tool) in bundle.tools.iter().filter(|(_, tool)| tool.effect.writes()) {
@@ -291,7 +290,7 @@ fn command(program: &Program) -> String {
     program.argv.join(" ")
 }
 
-/// The bundles of the newest jobs, the latest first: name, address, and how many of these jobs ran on it.
+/// Returns the bundles of the newest jobs as (name, address, job count), most recently used first.
 async fn of_newest_jobs(store: &dyn Store) -> Result<Vec<(String, String, u64)>, StoreError> {
     let filter = JobFilter {
         rows_max: JOBS_MAX,
@@ -313,21 +312,21 @@ async fn of_newest_jobs(store: &dyn Store) -> Result<Vec<(String, String, u64)>,
     Ok(found)
 }
 
-/// A line of the list.
+/// A row of `bundle list`.
 #[derive(Serialize)]
 struct Line {
     name: String,
-    /// Its number, where it was pushed.
+    /// The version number, if the bundle was pushed.
     version: Option<u64>,
-    /// Whether new jobs that name the bundle run on it.
+    /// Whether new jobs that name the bundle use this version.
     is_in_use: bool,
-    /// How many of the newest jobs ran on it here; nothing where these were not read.
+    /// The number of recent local jobs that used this version, or `None` if the jobs were not read.
     jobs: Option<u64>,
-    /// Nothing for a bundle whose folder the operator has listed.
+    /// `None` for a bundle whose directory the operator has listed.
     address: Option<String>,
 }
 
-/// The bundles that jobs can name, and behind them all others on which jobs ran.
+/// Lists the bundles that jobs can refer to by name, followed by any others that jobs have used.
 fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<Line> {
     let is_read = ran.is_some();
     let mut ran = ran.unwrap_or_default();
@@ -356,7 +355,7 @@ fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<
     lines
 }
 
-/// Prints the bundles on which jobs ran here, and those that jobs of the daemon can name.
+/// Prints the bundles that local jobs have used, and those available on the daemon.
 fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let lines = blocking::block_on(async {
@@ -364,7 +363,7 @@ fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
             Some(colony) => Some(colony.bundles.list().await?),
             None => None,
         };
-        // The jobs of a daemon that was named may be recorded elsewhere.
+        // A daemon given by `--server` may store its jobs elsewhere.
         let ran = match setting.server {
             Some(_) => None,
             None if NodeDirectory::is_marked(&setting.config.data.dir) && named.is_some() => None,
@@ -395,7 +394,7 @@ fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Changes what new jobs of a daemon run on.
+/// Pushes, promotes or rolls back a bundle version on the daemon.
 fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let row = blocking::block_on(async {
@@ -430,7 +429,7 @@ fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Re
     Ok(0)
 }
 
-/// Removes a bundle of the daemon.
+/// Removes a bundle from the daemon.
 fn remove(common: &Common, name: &str, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {

@@ -1,4 +1,4 @@
-//! The steps that `anthill approval` and `anthill effect` share: listing, showing and answering calls.
+//! Code shared by `anthill approval` and `anthill effect`: listing, showing and answering calls.
 
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
@@ -16,7 +16,7 @@ use crate::{blocking, boot, ledger};
 /// Maximum length of the arguments in a table, in characters.
 pub(super) const ARGUMENTS_CHARS_MAX: usize = 100;
 
-/// Returns the calls of one job or of all, in one state or in any, that pass the predicate.
+/// Returns the calls that satisfy `keep`, optionally restricted to one job and one state.
 pub(super) fn list(
     common: &Common,
     job: Option<&str>,
@@ -74,7 +74,8 @@ pub(super) fn show(common: &Common, id: &str, kind: &str, console: &mut Console)
     })
 }
 
-/// Answers the call whose ID starts with `id`. Without a daemon, it then continues the job in this process.
+/// Submits an answer to the call whose ID starts with `id`. Without a daemon, an unfinished job then continues in this
+/// process.
 pub(super) fn answer(
     common: &Common,
     id: &str,

@@ -1,4 +1,4 @@
-//! `anthill chat`: a conversation in the terminal. Without a daemon it runs one in its own process.
+//! `anthill chat`: a conversation in the terminal. Starts an in-process daemon if none is running.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
@@ -34,10 +34,10 @@ use crate::{blocking, boot, bundles, connect, document, notices, words};
 
 mod screen;
 
-/// The length from which a terminal may have cut a line.
+/// A line of this length or more may have been truncated by the terminal.
 const LINE_BYTES_MAX: usize = if cfg!(target_os = "linux") { 4000 } else { 1000 };
 
-/// How long a pause is kept back for the text that leads up to it.
+/// The maximum time to delay reporting a pause, while waiting for the text that precedes it.
 const TEXT_WAIT: Duration = Duration::from_secs(2);
 
 const ANSWERS: &str = "type `yes`, or `no` with an optional reason";
@@ -70,22 +70,22 @@ struct Chat<'a> {
     place: Workplace,
     console: &'a mut Console,
     screen: Screen,
-    /// The number of the last entry that was shown.
+    /// The sequence number of the last entry handled.
     seq: u64,
-    /// The messages without a reply.
+    /// The sequence numbers of messages that have no reply yet.
     pending: BTreeSet<u64>,
-    /// The paused job that the person has not been told about, and why it waits.
+    /// A paused job that has not yet been reported to the user, and the reason for the pause.
     paused: Option<(JobId, String)>,
-    /// Whether the stream is about to repeat the text of that job, as it does after each pause.
+    /// Whether the stream is about to resend the paused job's text, as it does after each pause.
     expects_text: bool,
-    /// The approval that was shown last.
+    /// The approval request that the user is being prompted for.
     asked: Option<(JobId, ApprovalId)>,
     has_failed: bool,
-    /// The last message that this command has sent.
+    /// The sequence number of the last message that this command sent.
     sent: Option<u64>,
 }
 
-/// Returns the job of each turn of a new conversation.
+/// Returns the job spec for the turns of a new conversation.
 fn job_of(arguments: &ChatArguments) -> Result<JobSpec, UserError> {
     let agent = arguments.agent.as_deref().ok_or_else(|| {
         UserError::new(
@@ -134,10 +134,10 @@ fn tenant_of(agent: Option<&Path>) -> Result<Option<TenantId>, UserError> {
 
 pub(super) fn chat(common: &Common, arguments: ChatArguments, console: &mut Console) -> Result<u8, Failure> {
     let mut setting = common.begin(None)?;
-    // As with `anthill run`, nobody but the owner can reach a daemon in this process.
+    // As with `anthill run`, only the owner can reach an in-process daemon.
     setting.config.policy.self_approval = true;
     connect::borrow_bundle(&setting, arguments.agent.as_deref())?;
-    // Its error counts only for a new conversation.
+    // An error here matters only for a new conversation.
     let spec = job_of(&arguments);
     let has_settings = arguments.agent.is_some()
         || arguments.model.is_some()
@@ -208,7 +208,7 @@ fn is_interactive() -> bool {
     std::io::stdin().is_terminal()
 }
 
-/// Returns the verdict that a line gives, if it is unmistakable.
+/// Parses a line as an approval or a denial, if it is unambiguous.
 fn verdict_of(line: &str) -> Option<Verdict> {
     let line = line.trim();
     let (word, reason) = line.split_once(' ').unwrap_or((line, ""));
@@ -223,7 +223,7 @@ fn verdict_of(line: &str) -> Option<Verdict> {
     }
 }
 
-/// Returns why a line from a terminal is not a message.
+/// Returns the reason why a line typed in a terminal must not be sent, if there is one.
 fn objection_to(text: &str) -> Option<&'static str> {
     let word = text.split(char::is_whitespace).next().unwrap_or_default();
     if word.strip_prefix('/').is_some_and(|name| !name.contains('/')) {
@@ -236,7 +236,7 @@ fn objection_to(text: &str) -> Option<&'static str> {
     )
 }
 
-/// Adds the lines that have arrived in a terminal together with this one.
+/// In a terminal, appends the lines that arrived together with `text`, as in a paste.
 async fn with_pasted(mut text: String, lines: &mut Receiver<String>) -> String {
     while is_interactive()
         && let Ok(Some(line)) = tokio::time::timeout(Duration::from_millis(50), lines.recv()).await
@@ -247,7 +247,7 @@ async fn with_pasted(mut text: String, lines: &mut Receiver<String>) -> String {
 }
 
 impl Chat<'_> {
-    /// Reads the earlier entries, and shows them to a person.
+    /// Reads the conversation's earlier entries, and shows them if the session is interactive.
     async fn catch_up(&mut self) -> Result<(), Failure> {
         loop {
             let entries = match self
@@ -313,7 +313,7 @@ impl Chat<'_> {
                 self.screen.prompt()?;
             }
             tokio::select! {
-                // A conversation exists from its first message on.
+                // A conversation does not exist until its first message.
                 Some(update) = updates.next(), if self.seq > 0 || !is_ready => match update? {
                     ConversationUpdate::Entry(entry) => self.take(&entry, true)?,
                     ConversationUpdate::Text(to, change) => {
@@ -332,7 +332,7 @@ impl Chat<'_> {
                 () = signals.next_stop() => {
                     self.screen.echoed_interrupt();
                     let current = self.pending.first().copied();
-                    // With a pipe, the turn in progress may be somebody else's.
+                    // With piped input, the current turn may belong to another client.
                     if current.is_none() || current == stopped || !is_interactive() && current != self.sent {
                         return Ok(130);
                     }
@@ -348,7 +348,7 @@ impl Chat<'_> {
         Ok(u8::from(self.has_failed && !is_interactive()))
     }
 
-    /// Returns whether the reply to a message is shown as it is written.
+    /// Whether the reply to message `to` is streamed to the terminal.
     fn is_live(&self, to: u64) -> bool {
         std::io::stdout().is_terminal()
             && !self.console.is_json()
@@ -385,7 +385,7 @@ impl Chat<'_> {
         Ok(())
     }
 
-    /// Discards the input so far, so that nothing that was typed before a question answers it.
+    /// Discards pending input, so that text typed before a question cannot answer it.
     async fn discard_input(&mut self, lines: &mut Receiver<String>) -> Result<(), Failure> {
         let typed = with_pasted(String::new(), lines).await;
         tcflush(std::io::stdin(), QueueSelector::IFlush).map_err(std::io::Error::from)?;
@@ -396,7 +396,7 @@ impl Chat<'_> {
         Ok(())
     }
 
-    /// Asks for an approval that the turn waits for, or says what else it needs.
+    /// Prompts for the approval that the turn is waiting for, or reports why else it is paused.
     async fn explain_pause(&mut self, lines: &mut Receiver<String>) -> Result<(), Failure> {
         let Some((job_id, detail)) = self.paused.take() else {
             return Ok(());

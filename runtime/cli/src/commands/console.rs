@@ -37,7 +37,7 @@ pub(super) fn open(common: &Common, is_opened: bool, console: &mut Console) -> R
     serve_with(&setting, console, async |console| show(console).await.map(drop))
 }
 
-/// Opens a link through a private file, because every user of the machine can read a command line.
+/// Opens a link through a private file, because a command line is visible to every user of the machine.
 #[expect(clippy::disallowed_methods, reason = "the user's choice of browser")]
 pub(super) fn launch(link: &str) -> io::Result<()> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
@@ -70,7 +70,7 @@ pub(super) fn launch(link: &str) -> io::Result<()> {
         "<!doctype html><meta http-equiv=\"refresh\" content=\"0;url={link}\"><title>anthill</title>"
     )?;
     let mut command = Command::new(browser);
-    // Ctrl-C stops the daemon, and not the browser.
+    // Use a separate process group, so that Ctrl-C stops the daemon but not the browser.
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     command
         .arg(path)

@@ -1,7 +1,7 @@
 //! `anthill demo`: two nodes answer support tickets, through a crash, an approval and a kill.
 //!
-//! The nodes are ordinary daemons, and the project is an ordinary bundle. The demo stages only the faults, and serves the shop and a
-//! stand-in for a model, whose own counts are its figures.
+//! The nodes are ordinary daemons, and the project is an ordinary bundle. Only the faults are staged. The demo serves a
+//! shop and a mock model, and reports the requests that those two counted.
 
 mod nodes;
 mod project;
@@ -29,7 +29,7 @@ use crate::console::{Console, Failure};
 use crate::signals::Signals;
 use crate::{blocking, call, words};
 
-/// The files of its project.
+/// The files of the demo's project.
 const FILES: &[(&str, &str)] = example!("demo":
     "job.toml", "tickets.txt", "chief.md", "refunds.md", "questions.md", "clerk.md", "tools/order.toml", "tools/refund.toml",
     "programs/check.sh", "programs/order.sh", "programs/orders.csv", "programs/refund.sh");

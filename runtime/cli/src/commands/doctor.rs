@@ -1,8 +1,8 @@
-//! `anthill doctor`: is this machine fit, and if not, what is to be done.
+//! `anthill doctor`: checks this machine for problems, and suggests fixes.
 //!
-//! Each check tries the real thing (it writes and syncs a file, opens the store, asks the registry for a provider) and
-//! nothing is sent over the network without `--model`. A warning leaves the exit code at 0; a failure gives that of its error. With `--server`
-//! it looks at a [`daemon`] instead.
+//! Each check performs the real operation, such as syncing a file, opening the store or looking up a provider. Nothing
+//! is sent over the network without `--model`. Warnings leave the exit code at 0, and a failure exits with its error's
+//! code. With `--server`, it checks a [`daemon`] instead.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -37,41 +37,37 @@ pub(super) mod daemon;
 mod database;
 mod model;
 
-/// Syncs that are timed; their median is shown.
+/// The number of timed syncs, whose median is reported.
 const SYNCS: usize = 16;
 
-/// Bytes of each.
 const SYNC_BYTES: usize = 4096;
 
-/// Open files below this limit are likely to run out.
+/// With a lower limit, file descriptors are likely to run out.
 const OPEN_FILES_MIN: u64 = 1024;
 
-/// A price table that is older than this many days may be wrong.
+/// An older price table may be out of date.
 const PRICE_DAYS_MAX: u64 = 90;
 
-/// 2024-01-01: a clock before it is not set.
+/// 2024-01-01. An earlier time means that the clock is not set.
 const YEAR_2024_MS: u64 = 1_704_067_200_000;
 
-/// How a check came out.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Verdict {
-    /// All is well.
     Good,
-    /// A person should look at it.
+    /// Needs attention, but does not affect the exit code.
     Warning,
-    /// It keeps something from its work.
+    /// Prevents something from working.
     Failure,
 }
 
-/// One check.
+/// The result of one check.
 #[derive(Debug, Serialize)]
 pub(super) struct Check {
-    /// What was looked at.
     pub(super) name: String,
-    /// How it came out.
     pub(super) verdict: Verdict,
-    /// What was found, and what is to be done.
+    /// The finding, with a remedy if one is needed.
     pub(super) detail: String,
     #[serde(skip)]
     problem: Option<UserError>,
@@ -96,7 +92,7 @@ impl Check {
     }
 }
 
-/// Makes every check, shows them, and answers with the exit code.
+/// Runs all checks, prints the results, and returns the exit code.
 pub(super) fn doctor(
     common: &Common,
     arguments: &DoctorArguments,
@@ -176,7 +172,7 @@ fn show(checks: &[Check], listings: &[Listing], console: &mut Console) -> Result
     Ok(())
 }
 
-/// It has been read when this is asked, so what is left is to say where it came from.
+/// The configuration has already been loaded, so this only reports its source.
 fn configuration(common: &Common) -> Check {
     let detail = match &common.config {
         Some(path) => format!("{} is valid", path.display()),
@@ -211,7 +207,7 @@ fn open_file_limit() -> Check {
     }
 }
 
-/// What programs of bundles are held to here.
+/// Reports the isolation that this kernel provides for bundle programs.
 fn sandbox(holds: Holds) -> Check {
     let parts = [
         (holds.files, "files not granted to them"),
@@ -270,7 +266,7 @@ fn memory() -> Option<Check> {
     Some(Check::new("memory", Verdict::Good, detail))
 }
 
-/// The data directory, as far as there is one; the doctor makes none.
+/// Checks the data directory, without creating it if it is missing.
 fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
     let dir = &config.data.dir;
     if !dir.exists() {
@@ -326,7 +322,7 @@ fn data(config: &Config, call: &Call, clock: &Arc<dyn Clock>) -> Vec<Check> {
         .collect()
 }
 
-/// Reads the whole store.
+/// Checks the store for corruption, which reads all of it.
 fn integrity(dir: &Path) -> Check {
     match anthill_store::check_integrity(dir) {
         Ok(()) => Check::new("integrity", Verdict::Good, "no damaged pages, frames or blobs"),
@@ -340,13 +336,13 @@ fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<Check> {
     opened.err().map(|problem| Check::failed("fleet", problem))
 }
 
-/// Warns of folders and bundles that several tenants share because they name none.
+/// Warns about folders and bundles that several tenants share because the entry lists no tenants.
 fn open_entries(config: &Config) -> Option<Check> {
     let dir = &config.data.dir;
     let serve = &config.serve;
     let has_entries = !serve.folders.is_empty() || !serve.bundles.is_empty();
     let reading = async { Ok(keys::tenants_in(dir).await?) };
-    // A directory that cannot be read fails a check of its own.
+    // An unreadable directory is reported by another check.
     let with_keys = (has_entries && dir.exists()).then(|| blocking::block_on(reading).ok());
     let warning = serve.open_entries_warning(with_keys.flatten().unwrap_or_default())?;
     Some(Check::new("tenants", Verdict::Warning, warning))
@@ -360,7 +356,7 @@ fn existing_parent(dir: &Path) -> PathBuf {
     }
 }
 
-/// Whether files can be made here, and how long it takes until one is safe.
+/// Checks that files can be created in `dir`, and measures the sync latency.
 fn disk(dir: &Path, clock: &Arc<dyn Clock>) -> Check {
     match time_syncs(dir, &**clock) {
         Ok(median) => {
@@ -429,7 +425,7 @@ fn price_table(date: &str, now: Timestamp) -> Check {
     Check::new("prices", Verdict::Warning, detail)
 }
 
-/// Whether a provider could be asked. Which model does not matter here, and nothing is sent.
+/// Checks a provider's configuration, using a placeholder model name. Sends nothing.
 fn provider(models: &Registry, name: &str) -> Check {
     let model = format!("{name}/any").parse().map_err(|_| ());
     let way = match models.route(name) {

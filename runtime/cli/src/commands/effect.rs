@@ -1,4 +1,4 @@
-//! `anthill effect`: the writes of jobs, and those whose outcome a person must establish.
+//! `anthill effect`: lists the writes of jobs, and resolves those in doubt.
 
 use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::call::{CallState, Finding, Resolution};
@@ -13,7 +13,7 @@ use crate::console::{Console, Failure};
 use crate::view::exact;
 use crate::{tables, words};
 
-/// `anthill effect`.
+/// The subcommands of `anthill effect`.
 #[derive(Debug, Subcommand)]
 pub enum EffectCommand {
     /// List the calls of tools that write, oldest job first
@@ -45,7 +45,7 @@ pub enum EffectCommand {
         /// Call ID or ID prefix
         #[arg(value_name = "CALL", value_parser = NonEmptyStringValueParser::new())]
         id: String,
-        /// The finding.
+        /// The write's outcome.
         #[command(flatten)]
         finding: FindingFlags,
         /// With `--done`: the tool's result, passed to the agent
@@ -57,7 +57,7 @@ pub enum EffectCommand {
     },
 }
 
-/// The finding on an effect in doubt; exactly one flag is set.
+/// The outcome of a write that is in doubt. Exactly one flag is set.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct FindingFlags {
@@ -72,7 +72,6 @@ pub struct FindingFlags {
     retry: bool,
 }
 
-/// Runs one of the commands.
 pub(super) fn perform(common: &Common, command: EffectCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         EffectCommand::List { job, state } => {

@@ -1,4 +1,4 @@
-//! `anthill erase`: removes data with its copies, after a dry run.
+//! `anthill erase`: erases data and all its copies. A dry run is the default.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::services::gc;
 use crate::setting::Setting;
 use crate::{blocking, connect, notices, words};
 
-/// `anthill erase`.
+/// The arguments of `anthill erase`.
 #[derive(Debug, Args)]
 pub struct EraseArguments {
     /// Kind of data
@@ -121,7 +121,7 @@ async fn subject(setting: &Setting, arguments: &EraseArguments) -> Result<Erasur
         )
     };
     Ok(match arguments.kind {
-        // A job that was collected has only its whole ID.
+        // A garbage-collected job can be identified only by its full ID.
         SubjectKind::Job if let Ok(job_id) = name.parse() => ErasureSubject::Job(job_id),
         SubjectKind::Job => {
             let job_id = prefix::job(&*connect::jobs(setting).await?, name).await?;

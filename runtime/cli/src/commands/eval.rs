@@ -1,4 +1,4 @@
-//! `anthill eval`: golden jobs of a bundle, run, made and compared.
+//! `anthill eval`: runs, records and compares the evals of a bundle.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,13 +19,12 @@ use crate::setting::Setting;
 use crate::view::Audience;
 use crate::{blocking, call, connect, notices, tables, words};
 
-/// How often the time beside the run under way moves on.
+/// The refresh interval of the progress bar.
 const TICK: Duration = Duration::from_millis(200);
 
-/// The word for a run without trouble.
+/// The label of a run without an injected fault.
 const NO_TROUBLE: &str = "none";
 
-/// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: EvalCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         EvalCommand::Run { bundle, only, seed } => {
@@ -40,7 +39,7 @@ pub(super) fn perform(common: &Common, command: EvalCommand, console: &mut Conso
     }
 }
 
-/// Runs evals and prints how they went. Fails if one did not pass.
+/// Runs evals and prints their results. Fails if any did not pass.
 pub(super) async fn run(
     setting: &Setting,
     is_quiet: bool,
@@ -94,7 +93,7 @@ fn compare(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let address = other.to_str().filter(|other| other.starts_with("b3:"));
-    // What stands for a commit is there as long as the runs.
+    // The commit's temporary checkout must outlive the runs.
     let at_commit = (!other.is_dir() && address.is_none())
         .then(|| evals::at_commit(one, other))
         .transpose()?;
@@ -113,7 +112,7 @@ fn compare(
         }
     }
     announce_drafts(evals.0.iter().chain(&evals.1));
-    // A program that reads JSON gets the comparison alone, and no object for each run.
+    // With `--json`, print only the comparison and no object per run.
     let audience = match Audience::of(console, common.quiet) {
         Audience::Program => Audience::None,
         audience => audience,
@@ -137,17 +136,17 @@ fn announce_drafts<'a>(evals: impl IntoIterator<Item = &'a ReadyEval>) {
     }
 }
 
-/// How many runs some evals have.
+/// Returns the total number of runs: one per eval, plus one per fault.
 fn runs_of(evals: &[ReadyEval]) -> u64 {
     evals.iter().map(|eval| 1 + eval.eval.trouble.len() as u64).sum()
 }
 
-/// What an eval runs under, in order: nothing first.
+/// Returns the fault of each run of an eval, starting with `None` for the fault-free run.
 fn troubles(eval: &ReadyEval) -> impl Iterator<Item = Option<TroubleKind>> {
     std::iter::once(None).chain(eval.eval.trouble.iter().copied().map(Some))
 }
 
-/// The runs that were carried out, and whether they are all.
+/// The finished runs, which are incomplete if a signal interrupted them.
 struct Runs {
     runs: Vec<EvalRun>,
     is_whole: bool,
@@ -177,7 +176,7 @@ async fn run_all(
     Ok(Runs { runs, is_whole: true })
 }
 
-/// Runs the same evals on two bundles, each with its folder; `None` where a signal has stopped that.
+/// Runs the same evals on two bundles, each given with its directory. Returns `None` if interrupted by a signal.
 async fn run_pairs(
     config: &Config,
     ([one, other], seeds): ([(&Path, &[ReadyEval]); 2], u32),
@@ -208,7 +207,7 @@ async fn run_pairs(
     Ok(Some(pairs))
 }
 
-/// Carries one run out, and shows which one it is; `None` where a signal has stopped that.
+/// Performs one run and shows its progress. Returns `None` if interrupted by a signal.
 async fn run_one(
     matrix: &mut Matrix<'_>,
     what: &str,
@@ -231,7 +230,7 @@ fn stopped() -> u8 {
     STOPPED
 }
 
-/// Prints the runs, and answers with the exit code.
+/// Prints the results, and returns the exit code.
 fn tell(runs: &Runs, console: &mut Console) -> Result<u8, Failure> {
     if !console.is_json() {
         let mut table = tables::table(["EVAL", "FAULT", "PASSED", "COST", "STEPS", "ATTEMPTS", "FAILURE"]);
@@ -274,7 +273,7 @@ fn passed(run: &EvalRun) -> &'static str {
     }
 }
 
-/// Why a run has not passed, and what was struck in it.
+/// Returns the reasons why a run did not pass, with the faults that were injected.
 fn why(run: &EvalRun) -> String {
     let why = run.why.join("; ");
     if run.struck.is_empty() || run.passed != Some(false) {
@@ -283,7 +282,7 @@ fn why(run: &EvalRun) -> String {
     format!("{why} (injected: {})", run.struck.join(", "))
 }
 
-/// Prints how two bundles differ.
+/// Prints the comparison of two bundles.
 fn tell_comparison(
     one: &Path,
     other: &Path,
@@ -344,7 +343,7 @@ fn row(name: &str, figure: Figure, digits: usize) -> [String; 5] {
     ]
 }
 
-/// How far the runs are: a line on a terminal that stays until the next one, else a line or an object for each.
+/// Progress output: a bar in a terminal, or otherwise one line or JSON object per run.
 struct Progress {
     audience: Audience,
     bar: Option<ProgressBar>,

@@ -1,4 +1,4 @@
-//! `anthill explain`: the page of an error code or an alert, or what a reason code means.
+//! `anthill explain`: prints the documentation of an error code, alert, reason code or topic.
 
 use anthill_bundle::written::nearest;
 use anthill_contracts::alerts::{self, Alert};
@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::console::{Console, Failure};
 use crate::tables;
 
-/// What is explained beside codes, each with its page.
+/// The topics that are not codes, each with its page.
 const PAGES: [(&str, &str); 2] = [
     ("protocol", include_str!("../../pages/protocol.md")),
     ("score", include_str!("../../pages/score.md")),
@@ -122,7 +122,7 @@ fn reason_entry(reason: ReasonCode) -> serde_json::Value {
     json!({ "reason": reason, "meaning": meaning(reason) })
 }
 
-/// What a reason code means and what can be done. Every code must stand here, so there is no arm for the rest.
+/// Returns a reason code's meaning and remedy. There is no wildcard arm, so that every new code must be explained.
 #[expect(clippy::too_many_lines, reason = "one arm per reason code")]
 fn meaning(reason: ReasonCode) -> String {
     let text = match reason {

@@ -1,4 +1,4 @@
-//! `anthill gc` and `anthill job keep`: what goes by its age or to make room, and what a person keeps.
+//! `anthill gc` and `anthill job keep`: garbage collection by age or disk usage, and exemptions from it.
 
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{Collection, CollectionRequest};
@@ -9,7 +9,7 @@ use crate::console::{Console, Failure};
 use crate::services::gc;
 use crate::{blocking, connect, words};
 
-/// Removes what need not be kept any longer, or only says what that would be.
+/// Collects garbage, or in a dry run reports what would be removed.
 pub(super) fn gc(common: &Common, dry_run: bool, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on_all_cores(async {
@@ -60,7 +60,7 @@ fn told(gone: &Collection) -> String {
     )
 }
 
-/// Keeps a job whatever its age, or lets go of it again.
+/// Exempts a job from garbage collection, or removes the exemption.
 pub(super) fn keep(common: &Common, job: &str, is_kept: bool, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on_all_cores(async {

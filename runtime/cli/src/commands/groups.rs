@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// Headings, and the names below each. A command that is not named here comes last.
+/// Each heading with its commands. Commands that are not listed here come last.
 const GROUPS: [(&str, &str); 5] = [
     (
         "Everyday commands",
@@ -22,7 +22,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Data commands", "backup restore migrate gc erase"),
 ];
 
-/// Replaces the list of commands in a program's help, because clap has only one heading for it.
+/// Replaces the command list in the help with a grouped one, because clap supports only one heading for it.
 pub(super) fn grouped(program: Command) -> Command {
     let help = Command::new("help").about("Print the help of a command");
     let mut left: Vec<&Command> = program.get_subcommands().chain([&help]).collect();

@@ -1,6 +1,6 @@
-//! `anthill pause`, `kill`, `resume` and `degrade`: work that a daemon holds back, or lets go on with less.
+//! `anthill pause`, `kill`, `resume` and `degrade`: manages a daemon's holds and degradation levels.
 //!
-//! They need a daemon: without one no work begins but that of the command that a person has just typed.
+//! These commands require a daemon. Without one, the only work that starts is what the user has just typed.
 
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::level::Level;
@@ -17,7 +17,7 @@ use crate::console::{Console, Failure};
 use crate::setting::Setting;
 use crate::{blocking, connect, notices, tables, words};
 
-/// Most characters of a reason in a table.
+/// Maximum length of a reason in a table, in characters.
 const BECAUSE_SHOWN: usize = 60;
 
 /// `anthill pause`, `anthill kill`, `anthill resume` and `anthill degrade`.
@@ -31,7 +31,7 @@ pub enum HoldCommand {
         /// `all`, `effects` (all writes), `draft` (draft mode), `triggers`, `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
         #[arg(value_parser = named)]
         scope: Option<NamedScope>,
-        /// Why, and whose work is meant.
+        /// The hold's reason and tenant.
         #[command(flatten)]
         about: HoldOptions,
     },
@@ -42,7 +42,7 @@ pub enum HoldCommand {
         /// `all`, `effects` (all writes), `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
         #[arg(value_parser = named)]
         scope: NamedScope,
-        /// Why, and whose work is meant.
+        /// The hold's reason and tenant.
         #[command(flatten)]
         about: HoldOptions,
     },
@@ -83,7 +83,7 @@ pub enum HoldCommand {
     },
 }
 
-/// What holds for both ways to hold work back.
+/// The options shared by `pause` and `kill`.
 #[derive(Debug, Args)]
 pub struct HoldOptions {
     /// Reason for the hold, shown on the jobs that it pauses
@@ -94,17 +94,18 @@ pub struct HoldOptions {
     pub tenant: Option<TenantId>,
 }
 
-/// A part of the work as it is typed.
+/// A hold's scope as typed on the command line.
 #[derive(Debug, Clone)]
 pub enum NamedScope {
-    /// One that needs no look at jobs. One that is gone may still be held back, and is let go on by its whole id.
+    /// A scope that needs no job lookup. This includes a full job ID, so that a hold on a deleted job can still be
+    /// lifted.
     Known(Scope),
-    /// A job by its name, or by how its id begins.
+    /// A job's name or ID prefix.
     Job(String),
 }
 
 impl NamedScope {
-    /// The scope that is meant.
+    /// Resolves the scope, looking up the job if necessary.
     async fn find(self, jobs: &dyn JobReads) -> Result<Scope, Failure> {
         match self {
             Self::Known(scope) => Ok(scope),
@@ -113,7 +114,7 @@ impl NamedScope {
     }
 }
 
-/// The scope of this name; the id of a job stands for the job.
+/// Parses a scope. A bare job ID is accepted as that job's scope.
 fn named(text: &str) -> Result<NamedScope, String> {
     if let Ok(job_id) = text.parse::<JobId>() {
         return Ok(NamedScope::Known(Scope::Job(job_id)));
@@ -127,7 +128,6 @@ fn named(text: &str) -> Result<NamedScope, String> {
     }
 }
 
-/// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: HoldCommand, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {
@@ -207,17 +207,17 @@ fn list(rows: &[Hold], degraded: &[Degradation], console: &mut Console) -> Resul
     Ok(0)
 }
 
-/// Whose work alone is meant.
+/// Formats the `APPLIES TO` column.
 fn owner_of(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
-/// The option for what concerns the work of one tenant alone.
+/// Returns the `--tenant` option for a suggested command, or an empty string.
 pub(super) fn option_for(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(String::new, |tenant| format!(" --tenant {tenant}"))
 }
 
-/// Such as `2: the smallest models`.
+/// Formats a level with its meaning, such as `2: the smallest models`.
 pub(super) fn in_words(level: Level) -> String {
     format!("{}: {}", u8::from(level), level.meaning())
 }
@@ -228,7 +228,7 @@ fn warn(warning: Option<&str>) {
     }
 }
 
-/// Says how work goes on.
+/// Prints the new degradation level.
 fn tell_level(degradation: &Degradation, console: &mut Console) -> Result<u8, Failure> {
     warn(degradation.warning.as_deref());
     if console.is_json() {
@@ -240,7 +240,7 @@ fn tell_level(degradation: &Degradation, console: &mut Console) -> Result<u8, Fa
     Ok(0)
 }
 
-/// Says what is held back, and how it goes on.
+/// Prints a new hold and the command that lifts it.
 fn tell(
     setting: &Setting,
     hold: &Hold,
@@ -262,7 +262,7 @@ fn tell(
     Ok(0)
 }
 
-/// Lets work go on, and says what else is held back: a job may meet that next.
+/// Lifts a hold and lists the remaining ones, which may still block a job.
 async fn resume(holds: &dyn HoldControl, scope: Scope, console: &mut Console) -> Result<u8, Failure> {
     holds.lift(scope.clone()).await?;
     let rest = holds.list().await?;

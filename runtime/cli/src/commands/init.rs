@@ -28,7 +28,7 @@ pub enum Template {
     Worker,
 }
 
-/// Lists files of a directory of `examples`, each with its content.
+/// Embeds files from a directory under `examples`, as (name, content) pairs.
 macro_rules! example {
     ($dir:literal: $($file:literal),+) => {
         &[$(($file, include_str!(concat!("../../../../examples/", $dir, "/", $file)))),+]
@@ -52,7 +52,7 @@ impl Template {
         }
     }
 
-    /// Returns the arguments of the command that runs it.
+    /// Returns the arguments of the command that runs this template.
     fn command(self, dir: &Path) -> String {
         let file = |name: &str| call::path(&dir.join(name));
         let model = format!("--model scripted/{}", file("script.toml"));
@@ -72,7 +72,7 @@ impl Template {
     }
 }
 
-/// Returns the default directory of each further template, as clap takes it.
+/// Returns the default directory of each non-default template, in the form of clap's `default_value_ifs`.
 pub(super) fn directories() -> [(&'static str, &'static str, &'static str); 4] {
     ["rows", "team", "chat", "worker"].map(|name| ("template", name, name))
 }

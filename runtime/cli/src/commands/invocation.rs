@@ -19,11 +19,10 @@ use crate::{call, config};
 
 const TEACH: &str = "teach";
 
-/// A parsed command line with any command, including those that [`Arguments`] cannot hold.
+/// A parsed command line. Unlike [`Arguments`], it can represent every command.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Invocation {
-    /// The global options.
     pub common: Common,
     action: Action,
 }
@@ -101,7 +100,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arguments,
     Ok(Arguments { common, command })
 }
 
-/// Reads a command line. A variable that is set to nothing counts as unset, whatever its flag takes.
+/// Parses a command line. An empty environment variable counts as unset, whatever its option's type.
 fn read(
     definition: clap::Command,
     arguments: impl IntoIterator<Item = OsString>,
@@ -126,7 +125,7 @@ fn read(
     common.program = program;
     common.asks_server = types_server(&matches);
     if common.server.as_deref() == Some("") {
-        // A bare `--server` names no address, so it does not override the variable.
+        // A bare `--server` has no address, so it does not override the variable.
         let variable = config::environment().remove("ANTHILL_SERVER");
         common.server = variable.and_then(|address| address.into_string().ok());
     }
@@ -139,8 +138,8 @@ fn types_server(matches: &ArgMatches) -> bool {
     matches.value_source("server") == Some(ValueSource::CommandLine)
 }
 
-/// Refuses `--server` where a command would pass over it and look at this machine. In the environment it stands for all
-/// commands, and for those that can use it. The doctor looks at the one or at the other, as it is typed.
+/// Rejects a typed `--server` for commands that would ignore it and run locally. `ANTHILL_SERVER` is accepted, since it
+/// is set for all commands and is simply ignored by local ones. `doctor` supports both modes.
 fn demand_use_of_server(matches: &ArgMatches) -> Result<(), clap::Error> {
     let Some((name, below)) = matches.subcommand() else {
         return Ok(());

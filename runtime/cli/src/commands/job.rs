@@ -1,4 +1,4 @@
-//! `anthill job`: what jobs there are, how they stand, what happened to them.
+//! `anthill job`: lists jobs, and shows their status and history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,13 +24,12 @@ use crate::view::summary::{resume_command, standing};
 use crate::view::tiers;
 use crate::{blocking, connect, ledger, tables, view, words};
 
-/// Frames that are read at once.
+/// The number of frames read per request.
 const PAGE_FRAMES: usize = 500;
 
-/// Most characters of an event's fields on a line for people.
+/// Maximum length of an event's fields in text output, in characters.
 const FIELDS_CHARS_MAX: usize = 160;
 
-/// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         JobCommand::Rows { job, format } => return super::rows::print(common, &job, format, console),
@@ -113,12 +112,12 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
     })
 }
 
-/// Whether a job says that it runs, and no process works on it.
+/// Whether a job is recorded as running although no process is running it.
 fn is_left(job: &JobView) -> bool {
     job.row.status == JobStatus::Running && !job.is_led
 }
 
-/// The word for how a job stands.
+/// Returns the label for a job's status.
 pub(super) fn word_of(job: &JobView) -> &'static str {
     if is_left(job) {
         "stopped"
@@ -129,7 +128,8 @@ pub(super) fn word_of(job: &JobView) -> &'static str {
     }
 }
 
-/// The word for how a task of a job stands. The journal calls it running until its next attempt, also where its job has stopped.
+/// Returns the label for a task's status. The journal records a task as running until its next attempt, even if its job
+/// has stopped.
 pub(super) fn word_of_task(job: &JobView, task: &TaskRow) -> String {
     match task.status {
         TaskStatus::Running if is_left(job) => "stopped".to_owned(),
@@ -138,7 +138,7 @@ pub(super) fn word_of_task(job: &JobView, task: &TaskRow) -> String {
     }
 }
 
-/// Why it stands so, where that is known.
+/// Returns the reason for a job's status, if it is known.
 pub(super) fn reason_of(job: &JobView) -> Option<String> {
     if is_left(job) {
         return Some("its process has exited".to_owned());
@@ -146,7 +146,7 @@ pub(super) fn reason_of(job: &JobView) -> Option<String> {
     job.row.reason.map(|reason| reason.to_string())
 }
 
-/// A job as a program reads it: its score with what follows from the sums, and whether it lost its process.
+/// Returns a job as JSON, adding the score derived from its sums and whether its process is gone.
 pub(super) fn value_of(job: &JobView) -> Value {
     let mut value = json!(job.row);
     value["score"] = json!(job.row.score.as_ref().map(Score::of));
@@ -212,17 +212,17 @@ async fn show(jobs: &dyn JobReads, job_id: JobId, call: &Call, console: &mut Con
         console.line(format!("  parent     {parent}"))?;
     }
     if job.is_led && job.row.status == JobStatus::Running {
-        // The job is shown even if its node cannot say what it waits for.
+        // Show the job even if its node cannot report what it is waiting for.
         let reasons = jobs.why(job_id).await.map(|why| why.reasons).unwrap_or_default();
         for reason in reasons.iter().filter(|reason| reason.kind == Kind::Worker) {
             console.line(format!("  why        {}", reason.text))?;
         }
     }
-    // Where no task was given a model of its own, the table names none.
+    // If no task has its own model, the task table shows none, so print the job's.
     if job.row.spent.tokens_in > 0 && tasks.iter().all(|task| task.model.is_none()) {
         let submitted = jobs.spec(job_id).await?;
         if let Some(spec) = submitted {
-            // The agents of workers may have called models of their own.
+            // Agents in SDK workers may have called other models.
             let mut models = BTreeSet::new();
             if spec.model == ModelName::default() && spec.bundle.is_some() {
                 models.extend(
@@ -265,10 +265,11 @@ async fn show(jobs: &dyn JobReads, job_id: JobId, call: &Call, console: &mut Con
     Ok(0)
 }
 
-/// What lets a job go on, where something does. Of one that is held back, only its reasons tell that.
+/// Returns the command or remedy that would resume a job, if there is one. For a held job, only the `why` query
+/// provides it.
 async fn next_of(jobs: &dyn JobReads, job: &JobView, call: &Call) -> Result<Option<String>, Failure> {
     if job.is_led {
-        // While a process works on it, there is nothing to resume.
+        // A process is running the job, so there is nothing to resume.
         return Ok(None);
     }
     if job.row.reason != Some(ReasonCode::Held) {
@@ -340,7 +341,7 @@ fn show_head(
     Ok(())
 }
 
-/// How much of the work was done with less than usual; nothing where all of it was done as usual.
+/// Summarizes the tasks that ran degraded, or returns `None` if there were none.
 fn degraded(tasks: &[TaskRow]) -> Option<String> {
     let levels = tasks.iter().map(|task| task.level);
     let degraded: Vec<Level> = levels.filter(|level| *level > Level::Usual).collect();
@@ -383,7 +384,7 @@ async fn show_team(
     {
         return Ok(());
     }
-    // An older daemon lacks the route.
+    // An older daemon does not have this endpoint.
     let restarts = jobs.restarts(job.row.job_id).await.unwrap_or_default();
     for TeamMember { task, job_id, .. } in &members {
         let ids = BTreeSet::from([task.task_id, steps_of(*job_id, task).1]);
@@ -438,7 +439,7 @@ fn show_tasks(
         let reason = match (task.reason, &task.detail) {
             (Some(reason), Some(detail)) => format!("{reason}: {}", words::shortened(detail, 80)),
             (Some(reason), None) => reason.to_string(),
-            // It was skipped.
+            // The task was skipped.
             (None, Some(detail)) => words::shortened(detail, 80),
             (None, None) => answer_of(task).map_or_else(String::new, |answer| format!("answered: {answer}")),
         };
@@ -470,7 +471,7 @@ fn show_tasks(
     Ok(())
 }
 
-/// What a person has answered the task.
+/// Returns the person's answer to a task's question, truncated.
 fn answer_of(task: &TaskRow) -> Option<String> {
     let answer = task.question.as_ref()?.answer.as_ref()?;
     Some(words::shortened(answer, 80))
@@ -504,7 +505,7 @@ fn print_frame(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
     Ok(())
 }
 
-/// An event's fields on a line for people.
+/// Formats an event's fields as one truncated line.
 fn fields(event: &JobEvent) -> String {
     let event_value = serde_json::to_value(event).unwrap_or_default();
     let fields = event_value

@@ -1,7 +1,7 @@
-//! `anthill key`: who may ask a daemon over HTTP, and for what.
+//! `anthill key`: manages the API keys that authorize HTTP requests to a daemon.
 //!
-//! The commands ask the daemon that holds the data directory. Without one they work on the directory itself, so that the
-//! keys are there before the daemon is.
+//! The commands go through the data directory's daemon. Without one they work on the directory itself, so that keys can
+//! be created before the daemon starts.
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Millis;
@@ -19,7 +19,7 @@ use crate::console::{Console, Failure};
 use crate::services::keys;
 use crate::{blocking, boot, connect, notices, tables, words};
 
-/// `anthill key`.
+/// The subcommands of `anthill key`.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
     /// Create an API key and print it once
@@ -35,7 +35,7 @@ pub enum KeyCommand {
     },
 }
 
-/// `anthill key create`.
+/// The arguments of `anthill key create`.
 #[derive(Debug, Args)]
 pub struct CreateArguments {
     /// Name of the user or service that will use the key, such as `ci`
@@ -60,7 +60,7 @@ pub struct CreateArguments {
     pub expires: Option<Millis>,
 }
 
-/// Roles, as words of the command line.
+/// A key's role, as a command-line value.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum RoleFlag {
     /// Can only read the daemon's metrics
@@ -93,7 +93,7 @@ impl TryFrom<RoleFlag> for Role {
     }
 }
 
-/// Classes of evidence, as words of the command line.
+/// A class of evidence, as a command-line value.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum EvidenceFlag {
     /// A test with a known answer
@@ -117,7 +117,7 @@ impl From<EvidenceFlag> for EvidenceClass {
     }
 }
 
-/// How long something holds, as people write it, such as `90d`.
+/// Parses a non-zero duration, such as `90d`.
 pub(super) fn time(text: &str) -> Result<Millis, String> {
     match serde_json::from_value(text.into()) {
         Ok(Millis(0)) => Err("expected a duration greater than zero, such as `1h`".to_owned()),
@@ -125,7 +125,6 @@ pub(super) fn time(text: &str) -> Result<Millis, String> {
     }
 }
 
-/// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: KeyCommand, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {
@@ -135,7 +134,7 @@ pub(super) fn perform(common: &Common, command: KeyCommand, console: &mut Consol
             None if dir.is_dir() || matches!(command, KeyCommand::Create(_)) => {
                 keys::offline(&setting.config).await?
             }
-            // To look for a key makes no data directory.
+            // Only `key create` may create the data directory.
             None => {
                 let path = dir.display().to_string();
                 return Err(StoreError::NoData { path }.into());
@@ -209,7 +208,7 @@ fn list(rows: &[KeyRow], console: &mut Console) -> Result<u8, Failure> {
 }
 
 async fn revoke(keys: &dyn KeyControl, key: String, console: &mut Console) -> Result<u8, Failure> {
-    // Who finds a key where it does not belong has its text and no id.
+    // Accept the key itself, because someone who finds a leaked key does not have its ID.
     let id = KeyText::read(&key).map_or(key, |parts| parts.id);
     keys.revoke(id.clone()).await?;
     if console.is_json() {

@@ -1,7 +1,7 @@
-//! `anthill knowledge`: what was learned, from what, and what became of those who used it.
+//! `anthill knowledge`: inspects and curates learned signals, with their origins and measured effects.
 //!
-//! Where a daemon holds the data directory, it is asked. Else looking works beside any process, and what changes facts
-//! needs the directory for itself, like a job.
+//! The commands go through the data directory's daemon if one is running. Otherwise, reads can run alongside any other
+//! process, while changes need exclusive access to the directory, as a job does.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -46,20 +46,19 @@ mod text_file;
 pub use arguments::KnowledgeCommand;
 pub(super) use external::lesson_line;
 
-/// Most characters of what a signal says on a line of a table.
+/// Maximum length of a signal's content in a table, in characters.
 const BODY_CHARS_MAX: usize = 64;
 
-/// How often, and how far apart, a command tries to lock the knowledge of a data directory.
+/// The maximum number of attempts to lock a data directory's knowledge store.
 const LOCK_TRIES: u32 = 60;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
-/// What is read of a file of exported knowledge.
+/// The size limit and magic bytes of a knowledge export.
 const SNAPSHOT: Bound = Bound {
     bytes_max: 1 << 30,
     begins: SNAPSHOT_MAGIC,
 };
 
-/// Carries out one of the commands.
 pub(super) fn perform(
     common: &Common,
     command: KnowledgeCommand,
@@ -120,8 +119,8 @@ pub(super) fn perform(
     }
 }
 
-/// What was learned, to look at: that of a daemon, else what lies in the data directory. A tenant that is named sees
-/// only its own part.
+/// Opens the knowledge base for reading, through the daemon or else directly from the data directory. With `tenant`,
+/// only that tenant's view is visible.
 async fn looked_at(setting: &Setting, tenant: Option<TenantId>) -> Result<Arc<dyn KnowledgeReads>, Failure> {
     Ok(match connect::server(setting, tenant.clone()).await? {
         Some(colony) => colony.knowledge,
@@ -129,7 +128,7 @@ async fn looked_at(setting: &Setting, tenant: Option<TenantId>) -> Result<Arc<dy
     })
 }
 
-/// Runs a verb on the knowledge of a daemon, else with the data directory held.
+/// Runs `verb` on the daemon's knowledge base, or else on the data directory's while holding its lock.
 async fn changed<T>(
     setting: &Setting,
     tenant: Option<TenantId>,
@@ -140,7 +139,7 @@ async fn changed<T>(
         if let Some(colony) = connect::server(setting, tenant.clone()).await? {
             return Ok(verb(colony.teaching).await?);
         }
-        // Another such command holds the knowledge for a moment only.
+        // Retry, because another such command holds the lock only briefly.
         let is_locked =
             |problem: &UserError| [&codes::KNOWLEDGE_NOT_KEPT, &codes::DATA_IN_USE].contains(&problem.code);
         match offline::control(&setting.config, &owner_for(tenant.clone())).await {
@@ -154,7 +153,7 @@ async fn changed<T>(
     Ok(answer?)
 }
 
-/// The person who runs this command, for all tenants or for one.
+/// Returns the local owner as a caller, restricted to `tenant` if one is given.
 fn owner_for(tenant: Option<TenantId>) -> Caller {
     Caller {
         tenant,
@@ -162,7 +161,7 @@ fn owner_for(tenant: Option<TenantId>) -> Caller {
     }
 }
 
-/// The one signal whose id begins like this, with or without `signal_`.
+/// Resolves a unique signal ID prefix, with or without `signal_`.
 async fn find(knowledge: &dyn KnowledgeReads, text: &str) -> Result<SignalId, UserError> {
     let body = text.strip_prefix("signal_").unwrap_or(text);
     let filter = SignalFilter {
@@ -222,7 +221,7 @@ async fn list(setting: &Setting, filter: ListFilter, console: &mut Console) -> R
     Ok(0)
 }
 
-/// Runs that were seen, and those that what the program ships counts for.
+/// Formats the number of observed runs, plus the weight in runs of any evidence shipped with anthill.
 fn runs(seen: f64, shipped: Option<u16>) -> String {
     match shipped {
         Some(shipped) if shipped > 0 => format!("{seen:.1} + {shipped} shipped"),
@@ -230,7 +229,7 @@ fn runs(seen: f64, shipped: Option<u16>) -> String {
     }
 }
 
-/// What a signal says, on one line.
+/// Formats a signal's content, prefixed with its polarity or `model`.
 fn says(polarity: Polarity, body: &SignalBody) -> String {
     if let Some(model) = route::model_of(body) {
         return format!("model: {model}");
@@ -241,7 +240,8 @@ fn says(polarity: Polarity, body: &SignalBody) -> String {
     }
 }
 
-/// What a signal says, as far as a table has room for it. The labels for models would take all of that room.
+/// Truncates a signal's content for a table cell. The prefixes meant for models are removed or shortened first, since
+/// they would fill the cell.
 fn in_cell(said: &str) -> String {
     let said = said
         .replacen(EXAMPLE_PREFIX, "", 1)
@@ -249,13 +249,14 @@ fn in_cell(said: &str) -> String {
     words::shortened(&said, BODY_CHARS_MAX)
 }
 
-/// A share of success, 0 to 1. It is estimated as a baseline and a gain, both normally distributed, so the estimate, and more
-/// so an end of its interval, may lie beyond what a share can be. The knowledge needs them as they are; people do not.
+/// Formats a success rate, clamped to the range 0 to 1. The estimate is the sum of a normally distributed baseline and
+/// gain, so it and its interval can exceed that range. The knowledge base needs the raw values, but they would confuse
+/// readers.
 fn share(value: f64) -> String {
     format!("{:.3}", value.clamp(0.0, 1.0))
 }
 
-/// A difference of outcomes with its sign, -1 to 1 for the same reason.
+/// Formats a gain with its sign, clamped to the range -1 to 1 for the same reason as [`share`].
 fn signed(value: f64) -> String {
     format!("{:+.3}", value.clamp(-1.0, 1.0))
 }
@@ -364,7 +365,7 @@ fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Conso
     Ok(0)
 }
 
-/// Describes a signal that was added, by whether it is revoked and whether it is new.
+/// Describes the status of an added signal, given as `(is_revoked, is_new)`.
 const fn news(added: (bool, bool)) -> &'static str {
     match added {
         (true, _) => "was revoked, superseded or quarantined, and remains unused",
@@ -459,7 +460,7 @@ fn import(setting: &Setting, file: &Path, console: &mut Console) -> Result<u8, F
     Ok(0)
 }
 
-/// Writes what a reader who works for a tenant may have, and has not got with an older export.
+/// Exports the facts that may be shared with `tenant`, omitting any that are in the earlier export `since`.
 fn export(
     setting: &Setting,
     file: &Path,
@@ -477,7 +478,7 @@ fn export(
     let size = words::count(bytes.len() as u64);
     let told = words::counted(facts as u64, "fact");
     match written {
-        // The export itself stands there, so nothing else may.
+        // The export went to standard output, so the summary must not.
         Written::ToOutput => notices::notice(&format!("{told}, {size} bytes")),
         Written::ToFile if console.is_json() => {
             console.document(&json!({ "facts": facts, "bytes": bytes.len() }))?;
@@ -487,7 +488,7 @@ fn export(
     Ok(0)
 }
 
-/// The bytes of an export, with a bound, and only if they are one.
+/// Reads and validates a binary export, up to the size limit.
 fn snapshot_bytes(file: &Path) -> Result<Vec<u8>, UserError> {
     let bytes = read_file::bytes(file, SNAPSHOT).map_err(|error| error.of(file, &codes::SNAPSHOT_INVALID))?;
     read_snapshot(&bytes)

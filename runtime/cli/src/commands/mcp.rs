@@ -1,7 +1,8 @@
 //! `anthill mcp`: the MCP server on standard input and output.
 //!
-//! Without a daemon it starts one in its own process, with a socket and no HTTP API. Hooks, commands and other sessions on the same data
-//! directory then use that one. Each call looks for the daemon again, so a session takes over when the hosting one has ended.
+//! If no daemon is running, it starts one in its own process, with a socket and no HTTP API. Hooks, commands and other
+//! sessions on the same data directory then use that daemon. Each call reconnects, so another session takes over when
+//! the hosting one ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +21,15 @@ use crate::console::Failure;
 use crate::setting::Setting;
 use crate::{blocking, boot, connect};
 
-/// How often, and how far apart, a data directory is tried that another process has locked but does not serve yet.
+/// The maximum number of attempts to connect while another process has locked the data directory but is not serving it
+/// yet.
 const TRIES: u32 = 6;
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest drain of the embedded daemon, which keeps the client's next session out of the data directory.
+/// Limits the embedded daemon's drain, during which the client's next session cannot use the data directory.
 const DRAIN_MS_MAX: u64 = 20_000;
 
-/// Serves one client until it closes standard input, or until a signal.
+/// Serves one client until it closes standard input, or until an OS signal arrives.
 pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on_all_cores(async {
@@ -70,7 +72,7 @@ pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Fa
     })
 }
 
-/// Returns the colony of the daemon, after starting one if the data directory has none.
+/// Returns the daemon's services. If the data directory has no daemon, starts one and stores it in `hosted`.
 pub(super) async fn colony(
     setting: &Setting,
     tenant: Option<&TenantId>,

@@ -16,7 +16,7 @@ use crate::commands::Common;
 use crate::console::{Console, Failure};
 use crate::{blocking, boot, bundles, connect, notices, words};
 
-/// How long a person has for a login.
+/// The time that the user has to complete a login.
 const PATIENCE: Duration = Duration::from_mins(10);
 
 /// Subcommands of `anthill mcp`.
@@ -28,7 +28,7 @@ pub enum LoginCommand {
     Logout(ServerArguments),
 }
 
-/// A server of a bundle.
+/// The arguments that select an MCP server of a bundle.
 #[derive(Debug, Args)]
 pub struct ServerArguments {
     /// Name of the server in `.mcp.json`
@@ -42,7 +42,7 @@ pub struct ServerArguments {
     tenant: Option<TenantId>,
 }
 
-/// Returns the MCP client of a command.
+/// Creates the MCP client that commands use.
 pub(super) fn client(config: &Config) -> Client {
     boot::mcp_client(
         Arc::new(bundles::host(&config.data.dir).with_network(config.network.rules())),
@@ -118,14 +118,14 @@ pub(super) fn perform(
     Ok(0)
 }
 
-/// Sends the person to the login page, and returns the address at which their browser has ended.
+/// Sends the user to the login page, and returns the URL to which their browser was redirected.
 async fn ask(login: &PendingLogin) -> String {
     notices::notice("Open this page to log in:");
     notices::notice(login.url());
     notices::notice(
         "If the browser is on another machine, its last page fails to load: paste that page's address here.",
     );
-    // The person can still open it.
+    // If this fails, the user can still open the printed link.
     let _ = super::console::launch(login.url());
     let mut lines = blocking::input_lines();
     let pasted = async {

@@ -14,7 +14,7 @@ use crate::console::{Console, Failure};
 use crate::services::migration::{self, Summary};
 use crate::{blocking, boot, words};
 
-/// `anthill migrate`.
+/// The arguments of `anthill migrate`.
 #[derive(Debug, Args)]
 pub struct MigrateArguments {
     /// Empty database, as `postgres://USER:PASSWORD@HOST/DATABASE`; `ANTHILL_STORE` or `ANTHILL_STORE_FILE` keeps the

@@ -1,8 +1,9 @@
-//! `anthill node`: which nodes belong to a fleet.
+//! `anthill node`: manages the membership of a fleet or cluster.
 //!
-//! The commands work on the folder `fleet` of the data directory, and a running daemon notices what they change there. So no
-//! key passes a socket, and a node can be prepared before its daemon runs. How nodes are reached, the daemon alone knows. Tokens
-//! are made and nodes revoked by the daemon that `--server` names, too. In a cluster, every command goes to a daemon.
+//! The commands work on the data directory's `fleet` folder, and a running daemon picks up their changes. No key
+//! therefore crosses a socket, and a node can be prepared before its daemon starts. Only the daemon knows the state of
+//! its links. With `--server`, that daemon creates tokens and revokes nodes. In a cluster, every command goes to a
+//! daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,7 +28,7 @@ use crate::services::fleet::members::{Members, find};
 use crate::setting::Setting;
 use crate::{blocking, boot, connect, notices, offline, tables, words};
 
-/// `anthill node`.
+/// The subcommands of `anthill node`.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     /// Manage the fleet's certificate authority
@@ -47,7 +48,7 @@ pub enum NodeCommand {
         address: String,
         /// Token printed by `anthill node join-token` on that node
         token: String,
-        /// What this node is called.
+        /// This node's name and address.
         #[command(flatten)]
         place: PlaceArguments,
     },
@@ -81,7 +82,7 @@ pub enum NodeCommand {
     Finalize,
 }
 
-/// `anthill node ca`.
+/// The subcommands of `anthill node ca`.
 #[derive(Debug, Subcommand)]
 pub enum AuthorityCommand {
     /// Create a fleet and its certificate authority, with this node as the first member
@@ -89,7 +90,7 @@ pub enum AuthorityCommand {
     /// The authority signs a certificate for each node that joins. Its key is stored in `fleet/authority.key` in the
     /// data directory; keep a backup (`anthill backup`) in a safe place.
     Init {
-        /// What this node is called.
+        /// This node's name and address.
         #[command(flatten)]
         place: PlaceArguments,
     },
@@ -100,7 +101,7 @@ pub enum AuthorityCommand {
     Rotate,
 }
 
-/// What a node is called, and where it is.
+/// A node's name and fleet address.
 #[derive(Debug, Args)]
 pub struct PlaceArguments {
     /// Name of this node [default: its current name, or the first digits of its ID]
@@ -112,7 +113,7 @@ pub struct PlaceArguments {
     pub listen: Option<String>,
 }
 
-/// `anthill node join-token`.
+/// The arguments of `anthill node join-token`.
 #[derive(Debug, Args)]
 pub struct TokenArguments {
     /// Lifetime of the token
@@ -137,7 +138,6 @@ fn node_name(text: &str) -> Result<String, String> {
     Err("expected lower-case letters, digits, `-` and `_`".to_owned())
 }
 
-/// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: NodeCommand, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {
@@ -192,7 +192,7 @@ async fn enter(
     check_no_cluster(config)?;
     let folder = config.data.dir.join(FOLDER);
     let node = offline::number(config).await?;
-    // Files that cannot be read are what joining again is to mend.
+    // Ignore unreadable credentials, because rejoining is the way to repair them.
     let known = Credentials::open(&folder, boot::clock()).ok().flatten();
     let name = place.name.or_else(|| known.as_ref().map(Credentials::name));
     let name = name.unwrap_or_else(|| usual_name(node));
@@ -201,12 +201,12 @@ async fn enter(
     tell(&joined, "has joined the fleet", setting, console)
 }
 
-/// Returns whether the data directory is that of a cluster's node.
+/// Whether the data directory belongs to a cluster node.
 fn is_cluster_node(config: &Config) -> bool {
     is_of_cluster(&config.data.dir.join(FOLDER))
 }
 
-/// Fails for a node that belongs to a cluster, or will join one at its start.
+/// Fails if the node belongs to a cluster, or will join one when it starts.
 fn check_no_cluster(config: &Config) -> Result<(), UserError> {
     if is_cluster_node(config) || ClusterConfig::store_of(None)?.is_some() {
         return Err(fleet::joins_by_itself());
@@ -254,7 +254,7 @@ async fn drain(setting: &Setting, node: Option<String>, console: &mut Console) -
     Ok(0)
 }
 
-/// Returns the fleet of the daemon, for a command that only a cluster has.
+/// Connects to the daemon, for a command that requires a cluster.
 async fn cluster_daemon(setting: &Setting) -> Result<Colony, Failure> {
     if setting.server.is_none() && !is_cluster_node(&setting.config) {
         return Err(fleet::no_cluster().into());
@@ -262,8 +262,9 @@ async fn cluster_daemon(setting: &Setting) -> Result<Colony, Failure> {
     connect::daemon(setting, None).await
 }
 
-/// Keeps where the node is to take links, if that can be there. Else others would go to whatever listens there, and only the
-/// daemon would say so. `known` is what a node shows that belongs to a fleet.
+/// Checks that the node's fleet address can be bound, and stores `listen` if it is given. Without the check, peers
+/// would connect to whatever else listens there, and only the daemon would report it. `known` is the node's credentials
+/// if it already belongs to a fleet.
 async fn settle_listen(
     config: &Config,
     listen: Option<String>,
@@ -275,9 +276,9 @@ async fn settle_listen(
         (Some(configured), _) => (configured, "fleet.listen"),
         (None, told) => (told.as_ref().unwrap_or(&before), "--listen"),
     };
-    // The daemon of a node that belongs to a fleet listens there itself.
+    // Skip a member's unchanged address, which its own daemon may have bound.
     if known.is_none() || *place != before {
-        // A daemon may be allowed more than this command.
+        // The daemon may have more privileges than this command.
         let is_final = |error: &io::Error| error.kind() != io::ErrorKind::PermissionDenied;
         if let Some(error) = TcpListener::bind(place).await.err().filter(is_final) {
             return Err(fleet::taken(place, &error, key));
@@ -289,12 +290,12 @@ async fn settle_listen(
     }
 }
 
-/// What a node is called whose operator has not said it.
+/// Returns a node's default name: the first eight hex digits of its ID.
 fn usual_name(node: u64) -> String {
     format!("{:08x}", node >> 32)
 }
 
-/// Says what this node is now, and what it lacks to have links.
+/// Prints this node's identity and new status, and suggests starting the daemon if none is running.
 fn tell(
     credentials: &Credentials,
     what: &str,
@@ -386,22 +387,22 @@ async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Resul
     Ok(0)
 }
 
-/// The members as the data directory has them, and where changes are put on record.
+/// Opens the data directory's fleet membership, and the control database that holds the audit log.
 async fn members_here<'a>(config: &Config, owner: &'a Caller) -> Result<(Members<'a>, ControlDb), UserError> {
     let members = Members::open(config.data.dir.join(FOLDER), owner, boot::clock()).await?;
     Ok((members, ControlDb::open(&config.data.dir)?))
 }
 
-/// What this node shows to its fleet.
+/// Loads this node's fleet credentials.
 fn open(config: &Config) -> Result<Credentials, UserError> {
     let credentials = Credentials::open(&config.data.dir.join(FOLDER), boot::clock())?;
     credentials.ok_or_else(fleet::no_fleet)
 }
 
-/// The number of a node that is named like this, as requests have it.
+/// Resolves a node's name or ID prefix to the full hex ID that requests use.
 pub(super) async fn number_of(setting: &Setting, wanted: &str) -> Result<String, Failure> {
     let rows = rows(setting).await?;
-    // A cluster does not list the nodes that have left, but their knowledge stays.
+    // A cluster does not list nodes that have left, but their knowledge remains.
     let is_number = wanted.len() == 16 && wanted.bytes().all(|digit| digit.is_ascii_hexdigit());
     match find(&rows, wanted) {
         Ok((number, _)) => Ok(format!("{number:016x}")),
@@ -410,7 +411,7 @@ pub(super) async fn number_of(setting: &Setting, wanted: &str) -> Result<String,
     }
 }
 
-/// Every node of the fleet as the daemon reaches it that is asked, else as it is known here.
+/// Returns the fleet's nodes, from the daemon if there is one and otherwise from the data directory.
 async fn rows(setting: &Setting) -> Result<Vec<FleetNode>, Failure> {
     if is_cluster_node(&setting.config) {
         return Ok(connect::daemon(setting, None).await?.fleet.nodes().await?);
@@ -424,13 +425,12 @@ async fn rows(setting: &Setting) -> Result<Vec<FleetNode>, Failure> {
     }
 }
 
-/// What the nodes of the fleet are called, by their numbers; nothing where there is no fleet.
+/// Returns the names of the fleet's nodes by ID. Empty if there is no fleet or it cannot be read.
 pub(super) async fn names(setting: &Setting) -> BTreeMap<u64, String> {
     let rows = rows(setting).await;
     fleet::names(&rows.unwrap_or_default())
 }
 
-/// The names of some tenants, in one line.
 fn named(tenants: &BTreeSet<TenantId>) -> String {
     let names: Vec<&str> = tenants.iter().map(TenantId::as_str).collect();
     names.join(", ")
@@ -511,7 +511,6 @@ fn state_of(row: &FleetNode) -> String {
     problem.map_or_else(|| state.to_owned(), |problem| format!("{state}: {problem}"))
 }
 
-/// The word for how a node is reached.
 pub(super) const fn word_of(state: LinkState) -> &'static str {
     match state {
         LinkState::Here => "here",
@@ -522,7 +521,7 @@ pub(super) const fn word_of(state: LinkState) -> &'static str {
     }
 }
 
-/// How long the last answer of a node took; empty where that is not known.
+/// Formats a node's last round-trip time, or returns an empty string if it is unknown.
 pub(super) fn round_trip(node: &FleetNode) -> String {
     let time = node.round_trip_us;
     time.map_or_else(String::new, |us| format!("{:.1} ms", us as f64 / 1000.0))

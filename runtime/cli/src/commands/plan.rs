@@ -1,5 +1,5 @@
-//! `anthill plan`: what a job would do and what it may cost, without doing any of it. Where a daemon would carry the job out, its
-//! models and prices count, and what it allows the caller's tenant.
+//! `anthill plan`: shows a job's plan and estimated cost without running it. If a daemon would run the job, the
+//! forecast uses its models, its prices and its limits for the caller's tenant.
 
 use anthill_actors::gate::Gate;
 use anthill_actors::planner::limits_in_words;
@@ -25,7 +25,7 @@ use crate::offline::OfflineKnowledge;
 use crate::setting::Setting;
 use crate::{blocking, boot, bundles, tables, words};
 
-/// Says what a job would do.
+/// Prints a job's forecast.
 pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let flags = JobFlags {
@@ -141,7 +141,7 @@ fn print_choice(choice: &Choice, console: &mut Console) -> Result<(), Failure> {
     console.line("")
 }
 
-/// The documents, as the job would find them.
+/// Lists the documents that the job would read.
 fn listing(setting: &Setting, spec: &JobSpec) -> Result<Listing, UserError> {
     if spec.inputs.is_empty() {
         return Ok(Listing::default());

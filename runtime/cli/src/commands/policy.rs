@@ -18,7 +18,7 @@ use crate::commands::Common;
 use crate::console::{Console, Failure};
 use crate::{bundles, tables, words};
 
-/// `anthill policy`.
+/// The subcommands of `anthill policy`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum PolicyCommand {
     /// Check policy files, and list every error with its line
@@ -31,7 +31,7 @@ pub enum PolicyCommand {
     Explain(Box<ExplainArguments>),
 }
 
-/// The files that a command reads.
+/// The policy files that a command reads.
 #[derive(Debug, Clone, Args)]
 pub struct PolicyFiles {
     /// The operator's rules [default: --policy, or `policy.file` of the configuration]
@@ -41,7 +41,7 @@ pub struct PolicyFiles {
     bundle: Option<PathBuf>,
 }
 
-/// `anthill policy explain`.
+/// The arguments of `anthill policy explain`.
 #[derive(Debug, Clone, Args)]
 #[expect(clippy::doc_markdown, reason = "these comments are help text")]
 pub struct ExplainArguments {
@@ -83,7 +83,7 @@ struct Source {
     file: PolicyFile,
 }
 
-/// The operator's file and the bundle's.
+/// The operator's and the bundle's policy files.
 #[derive(Default)]
 struct Sources {
     operator: Source,
@@ -100,7 +100,6 @@ struct Remark {
     message: String,
 }
 
-/// Runs one of the commands.
 pub(crate) fn run(common: &Common, command: &PolicyCommand, console: &mut Console) -> Result<u8, Failure> {
     if common.asks_server {
         return Err(usage("`policy` reads local files; run it without `--server`").into());
@@ -166,7 +165,7 @@ impl Sources {
         }
     }
 
-    /// Fills in the facts that the bundle knows and the case leaves open.
+    /// Fills in a case's missing bundle name and effect class from the bundle.
     fn complete(&self, mut case: Case) -> Case {
         if let Some(roles) = &self.roles {
             case.bundle.get_or_insert_with(|| roles.bundle().name.clone());
@@ -175,12 +174,13 @@ impl Sources {
         case
     }
 
-    /// Returns a file as the policy of the bundle, if there is one.
+    /// Returns `file` as the loaded bundle's policy, in which the bundle's own tool names are not aliases. `None` if
+    /// there is no bundle.
     fn with_tools(&self, file: &PolicyFile) -> Option<PolicyFile> {
         Some(file.of_bundle(self.roles.as_ref()?.bundle()))
     }
 
-    /// Lists ambiguous patterns, and the tools that rules name and the bundle lacks.
+    /// Returns warnings about ambiguous patterns, and about rules for tools that the bundle does not have.
     fn warnings(&self) -> Vec<Remark> {
         let mut warnings = Vec::new();
         for source in [&self.operator, &self.bundle] {

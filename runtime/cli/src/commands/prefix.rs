@@ -1,4 +1,4 @@
-//! Ids by their beginning: 26 characters are too many to type.
+//! Resolves ID prefixes and names, since a full ID of 26 characters is too long to type.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -10,10 +10,10 @@ use anthill_contracts::ports::store::{ArtifactRow, JobFilter, TaskRow};
 
 use crate::console::Failure;
 
-/// Jobs that are read at once while one is searched for.
+/// The page size when searching for a job.
 const PAGE_ROWS: usize = 1000;
 
-/// The one job whose id begins like this, with or without `job_`; else the newest one with this name.
+/// Resolves a unique job ID prefix, with or without `job_`. Falls back to the newest job with that name.
 pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, Failure> {
     if let Ok(id) = beginning.parse::<JobId>() {
         return match jobs.show(id).await {
@@ -50,7 +50,7 @@ pub(super) async fn job(jobs: &dyn JobReads, beginning: &str) -> Result<JobId, F
     }
 }
 
-/// The versions, oldest first, of the one artifact with this name, or whose id begins like this.
+/// Resolves an artifact by its name or a unique ID prefix, and returns its versions, oldest first.
 pub(super) fn artifact<'a>(rows: &'a [ArtifactRow], text: &str) -> Result<Vec<&'a ArtifactRow>, Failure> {
     let wanted = normalized(text, "artifact");
     let is_name = rows.iter().any(|row| row.version.name == text);
@@ -103,11 +103,11 @@ pub(super) async fn row(
     Ok(None)
 }
 
-/// The task that has done the work that is named: by its artifact, or by the task itself.
+/// Resolves the name or ID of an artifact or task to the task that did the work.
 pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Result<TaskId, Failure> {
     let rows = jobs.artifacts(job_id).await?;
     let tasks = jobs.tasks(job_id).await?;
-    // A key such as `1` is also the start of some ID.
+    // Match labels first, because a key such as `1` may also be an ID prefix.
     if tasks.iter().any(|task| task.label.as_deref() == Some(text))
         && rows.iter().all(|row| row.version.name != text)
     {
@@ -140,7 +140,7 @@ pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Resu
     }
 }
 
-/// Returns the one task with this name, or else the one whose ID starts with it.
+/// Resolves a task by its name, or else by a unique ID prefix.
 pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, Failure> {
     let wanted = normalized(text, TaskId::PREFIX);
     let is_named = |task: &&TaskRow| match &task.label {
@@ -156,7 +156,7 @@ pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, 
         );
     }
     if found.is_empty() {
-        // A map has several tasks; which one is meant must be said.
+        // A map node's name matches all its tasks, and is ambiguous if there are several.
         found = tasks.iter().filter(|task| task.node == text).collect();
     }
     match found.as_slice() {

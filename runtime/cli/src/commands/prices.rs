@@ -22,10 +22,11 @@ use crate::{boot, words};
 /// Maximum size of a table to import.
 const TABLE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// The start of 2000, in Unix seconds. Archives and package stores give files a fixed earlier time, which dates nothing.
+/// The start of 2000, in Unix seconds. Earlier modification times are ignored, because archives and package stores set
+/// them to a fixed value.
 const REAL_TIMES_FROM: u64 = 946_684_800;
 
-/// `anthill prices`.
+/// The subcommands of `anthill prices`.
 #[derive(Debug, Clone, Subcommand)]
 #[expect(clippy::doc_markdown, reason = "these comments are help text")]
 pub enum PricesCommand {
@@ -46,7 +47,6 @@ pub enum PricesCommand {
     },
 }
 
-/// Runs one of the commands.
 pub(super) fn perform(
     common: &Common,
     command: &PricesCommand,
@@ -65,7 +65,7 @@ pub(super) fn perform(
     Ok(0)
 }
 
-/// Returns the day of a moment as `YYYY-MM-DD`.
+/// Formats a timestamp's date as `YYYY-MM-DD`.
 pub(super) fn day(at: Timestamp) -> String {
     at.to_string().chars().take(10).collect()
 }
@@ -113,7 +113,7 @@ fn import(config: &Config, file: &Path, console: &mut Console) -> Result<(), Fai
     Ok(())
 }
 
-/// Returns the old and the new rates for a length of prompt at which one of them has become lower.
+/// Returns the old and new rates at a prompt length for which some rate has dropped, if there is one.
 fn lowered_rates(old: &Price, new: &Price) -> Option<[Rates; 2]> {
     let lengths = [old.long, new.long]
         .into_iter()

@@ -1,10 +1,10 @@
-//! `anthill reload`: has a daemon read its configuration anew.
+//! `anthill reload`: makes a daemon reload its configuration.
 
 use crate::commands::Common;
 use crate::console::{Console, Failure};
 use crate::{blocking, connect};
 
-/// Asks the daemon, and says what has come of it.
+/// Requests a reload, and prints which keys were applied and which require a restart.
 pub(super) fn reload(common: &Common, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {

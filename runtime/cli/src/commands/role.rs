@@ -1,7 +1,7 @@
-//! `anthill role try`: one role alone, with its conversation.
+//! `anthill role try`: runs one role on its own, and prints its transcript.
 //!
-//! The role does a real task of a job of its own, in a data directory that is gone afterwards: what works here works in a
-//! bundle. A program is listened to where it is started; what a model was asked is read back from its steps.
+//! The role runs a real task in a dedicated job with a temporary data directory, so it behaves as it would in a bundle.
+//! A program's input and output are captured as it runs. A model's transcript is read back from the recorded steps.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,16 +31,16 @@ use crate::embedded::{self, DRAFT_NOTICE, EmbeddedNode, STOPPED};
 use crate::view::effects::Effects;
 use crate::{blocking, bundles, notices, words};
 
-/// The node and the role that hand in the file in the place of other roles.
+/// The name of the plan node and role that supply the input file in place of upstream roles.
 const GIVEN: &str = "try-given";
 
-/// The node and the role that bring together what was made of the file's parts.
+/// The name of the plan node and role that join the outputs for the file's parts.
 const JOINED: &str = "try-joined";
 
-/// Most characters of one line of the conversation that people are shown.
+/// Maximum length of a transcript line in text output, in characters.
 const LINE_CHARS_MAX: usize = 2000;
 
-/// Has one role do its work.
+/// Runs `anthill role try`.
 pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Console) -> Result<u8, Failure> {
     let RoleCommand::Try {
         bundle,
@@ -74,7 +74,8 @@ pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Conso
     blocking::block_on_all_cores(async { Box::pin(carry_out(&config, spec, &role, opened, console)).await })
 }
 
-/// The same bundle, in which a role hands the file in where the tried one works on the outputs of others.
+/// Adds the helper roles that the tested role needs: one that supplies the input file as a list or an upstream output,
+/// and one that joins the results.
 fn with_given(
     mut bundle: Bundle,
     name: &str,
@@ -152,7 +153,7 @@ fn with_given(
     Ok(bundle)
 }
 
-/// A job of which the tried role does all the work.
+/// Returns a job in which the tested role does all the work.
 fn spec(
     bundle: &Bundle,
     name: &str,
@@ -246,7 +247,7 @@ async fn carry_out(
     Err(UserError::new(&codes::ROLE_FAILED, message).into())
 }
 
-/// Prints what was said, and what came of it.
+/// Prints the transcript, any drafted writes and the result.
 async fn tell(
     jobs: &dyn JobReads,
     job_id: JobId,
@@ -299,15 +300,15 @@ async fn tell(
     }
 }
 
-/// One line of the conversation for people.
+/// Formats one transcript line for text output.
 fn spoken(mark: char, line: &str) -> String {
     format!("{mark} {}", words::shortened(line, LINE_CHARS_MAX))
 }
 
-/// What was said: told to a program (`>`) and by it (`<`).
+/// The lines sent to a program (`>`) and received from it (`<`).
 type Talk = Arc<Mutex<Vec<(char, String)>>>;
 
-/// The ports of a node that knows this bundle alone, and writes down what is said with its programs.
+/// Returns bundle ports that always open this bundle, and that record its programs' input and output in `talk`.
 fn overheard(usual: BundlePorts, opened: (Bundle, ProgramFiles), talk: &Talk) -> BundlePorts {
     BundlePorts {
         open: Arc::new(move |_| Ok(opened.clone())),

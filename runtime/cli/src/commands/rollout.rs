@@ -1,4 +1,4 @@
-//! `anthill bundle rollout`: start, watch and steer the rollout of a new version.
+//! `anthill bundle rollout`: starts, inspects and controls the rollout of a new version.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use crate::{blocking, bundles, connect, evals, tables, words};
 /// Maximum number of differing pairs that are printed.
 const PAIRS_MAX: usize = 10;
 
-/// `anthill bundle rollout`.
+/// The subcommands of `anthill bundle rollout`.
 #[derive(Debug, Subcommand)]
 pub enum RolloutCommand {
     /// Start moving new jobs to a new version; jobs that have started keep theirs
@@ -92,7 +92,6 @@ pub struct StartArguments {
     of: Owner,
 }
 
-/// Runs a rollout command.
 pub(super) fn perform(
     common: &Common,
     command: RolloutCommand,
@@ -154,7 +153,7 @@ fn request(arguments: StartArguments) -> Result<RolloutRequest, UserError> {
     })
 }
 
-/// Returns the candidate, and fails unless a directory holds exactly that version.
+/// Resolves the candidate, and fails unless `dir` contains exactly that version.
 async fn version_in(colony: &Colony, dir: &Path, arguments: &StartArguments) -> Result<String, UserError> {
     let name = &arguments.name;
     let rows = colony.bundles.list().await?;

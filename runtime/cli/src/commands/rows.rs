@@ -1,4 +1,4 @@
-//! `anthill job rows` and `anthill job correct`: a job's table, and a person's corrections to it.
+//! `anthill job rows` and `anthill job correct`: printing a job's table and recording corrections to it.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ pub struct CorrectArguments {
     job: String,
     /// The corrected table; rows may be sorted or left out
     file: PathBuf,
-    /// Column that identifies a row [default: the job's key, or the columns that the agent got]
+    /// Column that identifies a row [default: the job's key, or the columns shown to the agent]
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
     /// Also rate the file's unchanged rows as good
@@ -70,7 +70,7 @@ pub struct CorrectArguments {
     reviewed: bool,
 }
 
-/// Records the changed rows of a file as bad, with their answers.
+/// Records a bad verdict, with the corrected answer, for each changed row of a file.
 pub(super) fn correct(
     common: &Common,
     arguments: &CorrectArguments,
@@ -170,7 +170,7 @@ async fn warn_of_newer_run(jobs: &dyn JobReads, job_id: JobId) -> Result<(), Use
 /// The verdict on one row of a corrected file.
 struct RowVerdict {
     label: String,
-    /// The job that did the row's work.
+    /// The job that processed the row.
     job_id: JobId,
     verdict: JobVerdict,
     /// Whether a later run can apply the correction to the row's result.
@@ -180,9 +180,9 @@ struct RowVerdict {
 /// The answers in a corrected file.
 struct Corrections {
     layout: RowLayout,
-    /// The input columns that identify a row: the key, or else those that the agent got.
+    /// The input columns that identify a row: the key, or else the columns shown to the agent.
     identifying: Vec<usize>,
-    /// Its rows, with the identifying cells and then the fields.
+    /// The file's rows, each with the identifying cells followed by the output fields.
     answers: Vec<TableRow>,
 }
 
@@ -230,7 +230,8 @@ impl Corrections {
         })
     }
 
-    /// Returns the job's row for each row of the file. A row that a spreadsheet has altered must still fit only one.
+    /// Returns the job's row for each row of the file. A row that a spreadsheet has reformatted must still match
+    /// unambiguously.
     async fn originals(&self, jobs: &dyn JobReads, job_id: JobId) -> Result<Vec<RowResult>, UserError> {
         let of_file = |row: &TableRow, form: fn(&Cell) -> String| -> Vec<_> {
             row.1[..self.identifying.len()].iter().map(form).collect()
@@ -302,12 +303,12 @@ impl Corrections {
                 },
             });
         }
-        // Equal rows may share a task, and then a correction must have the last word.
+        // Identical rows may share a task. Sort corrections last, so that they override a good rating.
         verdicts.sort_by_key(|row| row.verdict.rating == Rating::Bad);
         Ok(verdicts)
     }
 
-    /// Returns the fields that a person has changed, as the right answer.
+    /// Returns the changed fields as the text of the correct answer, or `None` if nothing changed.
     fn correction(&self, row: &RowResult, theirs: &TableRow) -> Result<Option<String>, UserError> {
         let mut changes = Vec::new();
         for ((field, before), after) in self
@@ -359,7 +360,7 @@ fn text_of(cell: &Cell) -> String {
         .join(" ")
 }
 
-/// Returns a cell in a form that a spreadsheet does not change by opening and saving it.
+/// Normalizes a cell so that opening and saving the file in a spreadsheet does not change the result.
 fn resaved(cell: &Cell) -> String {
     let text = text_of(cell).to_lowercase();
     text.parse::<f64>().map_or(text, |number| number.to_string())

@@ -1,4 +1,5 @@
-//! `anthill run` and what changes a job: resume, invalidate, answer, top up, cancel, compensate, fork; and watching one.
+//! `anthill run` and the commands that act on an existing job: resume, invalidate, answer, top up, cancel, compensate,
+//! fork and watch.
 
 use anthill_actors::planner;
 use anthill_bundle::roles::works;
@@ -24,7 +25,7 @@ use crate::setting::Setting;
 use crate::view::Audience;
 use crate::{blocking, boot, bundles, config, connect, notices};
 
-/// Carries out one job. What is wrong with it is told before the data directory is touched.
+/// Runs one job. An invalid job is reported before the data directory is touched.
 pub(super) fn run(
     common: &Common,
     arguments: RunArguments,
@@ -116,7 +117,7 @@ pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// Prints what the agent files that a job uses ask for and do not get.
+/// Warns about mismatches between a job and its roles, and about unsupported features in its agent files.
 pub(super) fn warn_about_agents(spec: &JobSpec) {
     let Ok(roles) = bundles::of_job(spec) else { return };
     let asking = planner::asking(spec, &roles);
@@ -204,7 +205,8 @@ fn warn_about_monorepo(spec: &JobSpec) {
     }
 }
 
-/// Warns of rules that match no tool. The configuration's policy also serves other bundles, so there only a likely typo counts.
+/// Warns about rules that match no tool. A policy from the configuration also serves other bundles, so it only gets
+/// warnings for likely typos.
 fn warn_about_policy(setting: &Setting, spec: &JobSpec) {
     if setting.config.policy.file.is_none() {
         return;
@@ -233,7 +235,8 @@ fn check_models(config: &Config, spec: &JobSpec) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Goes on with a job. Work that a person calls wrong is done again, and everything that was built on it.
+/// Resumes a job. If `wrong` names some work and a reason, that work is redone, along with everything that depends on
+/// it.
 pub(super) fn resume(
     common: &Common,
     job: &str,
@@ -247,7 +250,7 @@ pub(super) fn resume(
     let budget = job_file::raised_limits(&ending.budget)?;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        // Looked up beforehand, so that a wrong id makes no data directory.
+        // Resolve the ID first, so that a wrong one does not create a data directory.
         let jobs = connect::jobs(&setting).await?;
         let job_id = prefix::job(&*jobs, job).await?;
         let invalid = match wrong {
@@ -284,7 +287,8 @@ pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Cons
             None => None,
         };
         drop(jobs);
-        // As for `bundle show`, a typed `--server` decides between a directory and a name. A remote daemon takes only names.
+        // As in `bundle show`, an explicit `--server` makes the argument a bundle name rather than a directory. A
+        // remote daemon accepts only names.
         let local = |name: &String| {
             std::fs::canonicalize(name)
                 .ok()
@@ -314,7 +318,7 @@ pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Cons
     })
 }
 
-/// Answers the question of a task.
+/// Submits the answer to a task's question.
 pub(super) fn answer(
     common: &Common,
     job: &str,
@@ -335,7 +339,7 @@ pub(super) fn answer(
         };
         setting.reject_typed_policy()?;
         place.control.answer(job_id, task_id, text).await?;
-        // An answer that is given again is taken also where the job has ended meanwhile.
+        // A repeated answer is accepted even if the job has finished in the meantime.
         let status = place.jobs.show(job_id).await?.row.status;
         let stands = if status.is_terminal() {
             "has finished"
@@ -351,7 +355,7 @@ pub(super) fn answer(
     })
 }
 
-/// Raises limits of a job.
+/// Raises a job's budget limits.
 pub(super) fn top_up(
     common: &Common,
     job: &str,
@@ -383,7 +387,7 @@ pub(super) fn top_up(
     })
 }
 
-/// Carries a job on in this process: without a daemon, none would go on with what has changed.
+/// Resumes a job in this process, because without a daemon nothing else would act on the change.
 pub(super) async fn go_on(
     setting: &Setting,
     job_id: JobId,
@@ -406,7 +410,7 @@ pub(super) fn compensate(common: &Common, job: &str, console: &mut Console) -> R
     })
 }
 
-/// Shows what happens to a job until its run ends.
+/// Shows a job's progress until its current run ends.
 pub(super) fn watch(
     common: &Common,
     job: &str,
@@ -423,7 +427,7 @@ pub(super) fn watch(
     })
 }
 
-/// Ends a job for good.
+/// Cancels a job permanently.
 pub(super) fn cancel(common: &Common, job: &str, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on_all_cores(async {

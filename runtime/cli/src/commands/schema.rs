@@ -1,4 +1,4 @@
-//! `anthill schema`: the JSON Schemas of the files that people write, for editors and for programs that write them.
+//! `anthill schema`: the JSON Schemas of user-written files, for editors and generators.
 
 use anthill_bundle::folder::{Manifest, ToolFile};
 use anthill_bundle::front_matter::FrontMatter;
@@ -11,7 +11,6 @@ use crate::config::Config;
 use crate::console::{Console, Failure};
 use crate::evals::Eval;
 
-/// Prints one schema.
 pub(super) fn schema(file: SchemaFile, console: &mut Console) -> Result<u8, Failure> {
     let schema = match file {
         SchemaFile::Job => schemars::schema_for!(JobSpec),

@@ -1,4 +1,4 @@
-//! `anthill serve`: the command around [`Daemon`].
+//! `anthill serve`: runs a [`Daemon`] from the command line.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobEnd;
@@ -13,7 +13,7 @@ use crate::console::{Console, Failure};
 use crate::setting::Setting;
 use crate::{blocking, boot, telemetry, words};
 
-/// Serves callers until a signal stops it.
+/// Runs the daemon until a signal stops it.
 pub(super) fn serve(
     common: &Common,
     arguments: &ServeArguments,
@@ -27,7 +27,7 @@ pub(super) fn serve(
     serve_with(&setting, console, async |_| Ok(()))
 }
 
-/// Serves callers until a signal stops it, and runs `when_ready` once they are let in.
+/// Like [`serve`], but calls `when_ready` once the daemon accepts requests.
 pub(super) fn serve_with(
     setting: &Setting,
     console: &mut Console,
@@ -43,7 +43,7 @@ pub(super) fn serve_with(
     blocking::block_on_all_cores(async { Box::pin(run(setting, console, when_ready)).await })
 }
 
-/// Serves callers until a signal stops it, and answers with the exit code.
+/// Runs the daemon until a signal stops it, and returns the exit code.
 async fn run(
     setting: &Setting,
     console: &mut Console,
@@ -52,7 +52,7 @@ async fn run(
     let mut signals = Signals::listen()?;
     let until_ready = end_at_once(Signals::listen()?);
     let mut daemon = Daemon::start(&setting.startup(), boot::clock(), || drop(until_ready)).await?;
-    // A daemon goes on without a reader of what it says, and tells in the end that it had none.
+    // The daemon keeps running if nothing reads its output. The write error is reported at exit.
     let lost = tell_ready(daemon.ready(), console).err();
     let worked = match when_ready(console).await {
         Ok(()) => daemon.work(&mut signals).await.map_err(Failure::from),
@@ -65,14 +65,15 @@ async fn run(
         stopped = daemon.stop(tell) => stopped,
         () = signals.next_stop() => kill_process(),
     };
-    // What stopping says may follow from what went wrong before; the first cause is what helps.
+    // A shutdown error may be caused by an earlier failure, so report the earliest one.
     worked?;
     stopped?;
     lost.or(untold).map_or(Ok(0), Err)
 }
 
-/// Ends the process at the first signal, until the answer is dropped. A start may take long, or hang, and its thread hears nothing
-/// while it waits for a disk. To end it costs nothing: what goes on already is as safe as before a crash.
+/// Kills the process on the first stop signal, until the returned set is dropped. Startup can be slow or hang, and its
+/// thread cannot handle signals while it is blocked on the disk. Killing is safe, because any work that has started
+/// survives a crash.
 fn end_at_once(mut signals: Signals) -> JoinSet<()> {
     let mut listening = JoinSet::new();
     listening.spawn(async move {
@@ -82,7 +83,7 @@ fn end_at_once(mut signals: Signals) -> JoinSet<()> {
     listening
 }
 
-/// Says where the daemon is reached: one object for a program, some lines for a person.
+/// Prints the daemon's addresses, as one JSON object or as lines of text.
 fn tell_ready(ready: &Ready, console: &mut Console) -> Result<(), Failure> {
     if console.is_json() {
         return console.object(&json!({ "ready": ready }));
@@ -107,7 +108,7 @@ fn tell_ready(ready: &Ready, console: &mut Console) -> Result<(), Failure> {
     }
 }
 
-/// Says how a run has ended that was under way when the daemon was stopped.
+/// Prints the outcome of a run that was in progress when the daemon was stopped.
 fn tell_end((job_id, end): &(JobId, JobEnd), console: &mut Console) -> Result<(), Failure> {
     let how = if end.status.is_terminal() {
         "finished"

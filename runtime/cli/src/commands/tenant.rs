@@ -1,6 +1,6 @@
-//! `anthill tenant`: who works with a daemon, what they have spent, and what they may spend.
+//! `anthill tenant`: a daemon's tenants, with their spending and budgets.
 //!
-//! Only a daemon has tenants that share something, so these commands need one.
+//! These commands need a daemon, because only there do tenants share resources.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,6 @@ pub enum TenantCommand {
     List,
 }
 
-/// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: TenantCommand, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {
@@ -39,7 +38,8 @@ pub(super) fn perform(common: &Common, command: TenantCommand, console: &mut Con
     })
 }
 
-/// What tenants are called, by their numbers in facts: those of the daemon, where one answers, and of the configuration.
+/// Returns tenant IDs by the numbers that represent them in facts. Covers the configuration's tenants and, if a daemon
+/// responds, the daemon's.
 pub(super) async fn names(setting: &Setting) -> BTreeMap<u128, TenantId> {
     let listed = match connect::server(setting, None).await {
         Ok(Some(colony)) => colony.tenants.tenants().await.unwrap_or_default(),
@@ -91,7 +91,7 @@ fn list(rows: &[TenantRow], console: &mut Console) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Formats a cost, split into what providers counted and what was booked at its upper bound.
+/// Formats a cost, split into the part that providers counted and the part charged at its upper bound.
 fn spent(total: &Amount, at_bound: &Amount) -> String {
     let cost = words::cost(total);
     if at_bound.is_zero() {
@@ -101,7 +101,7 @@ fn spent(total: &Amount, at_bound: &Amount) -> String {
     format!("{cost} ({counted} counted, {} at bound)", Usd(at_bound.usd_micro))
 }
 
-/// What its jobs take on the disk, and what they may.
+/// Formats a tenant's disk usage and its quota, if any.
 pub(super) fn on_disk(row: &TenantRow) -> String {
     let taken = words::bytes(row.bytes);
     match row.bytes_max {
@@ -110,7 +110,7 @@ pub(super) fn on_disk(row: &TenantRow) -> String {
     }
 }
 
-/// Such as `usd $5.00 a day, usd $100.00 a month`.
+/// Formats the limits of each period, such as `usd $5.00 per day, usd $100.00 per month`.
 pub(super) fn budget(budget: &PeriodLimits) -> String {
     let periods = [
         (&budget.hour, "per hour"),

@@ -1,4 +1,5 @@
-//! `anthill tool try`: one call of one tool. It is a job of its own, so policy, holds and the ledger apply as to any other call.
+//! `anthill tool try`: calls one tool once. The call runs as a job, so policy, holds and the effect ledger apply as to
+//! any other call.
 
 use std::path::PathBuf;
 
@@ -26,7 +27,7 @@ pub enum ToolCommand {
         /// Its arguments, as a JSON object
         #[arg(default_value = "{}")]
         arguments: String,
-        /// Only record a write
+        /// Record a write without sending it
         #[arg(long)]
         draft: bool,
     },

@@ -1,7 +1,8 @@
-//! `anthill top`: a daemon at a glance, and each second anew: what needs a person, and why jobs do not move.
+//! `anthill top`: an overview of a daemon, refreshed every second, that shows what needs attention and why jobs are
+//! blocked.
 //!
-//! What is known and shown is decided in [`state`] and [`page`], which wait for nothing. This file asks the daemon, listens to
-//! the keyboard and writes the page. A daemon that is away is asked again and again, so the page comes back by itself.
+//! The logic is in [`state`] and [`page`], which do no I/O. This file polls the daemon, handles keys and draws the
+//! page. Polling continues while the daemon is unavailable, so the page recovers by itself.
 
 mod asking;
 mod keys;
@@ -32,13 +33,13 @@ use asking::{JobPage, ask};
 use screen::Screen;
 use state::{State, Told};
 
-/// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Jobs on a page that is printed once.
+/// The number of jobs on a page that is printed only once.
 const JOBS_ONCE: usize = 50;
 
-/// Shows a daemon until a key ends it. Where no person looks at a terminal, or on request, it prints one page.
+/// Shows the live view until the user quits. Prints a single page instead if there is no terminal, or if `is_once` or
+/// JSON output is set.
 pub(super) fn top(common: &Common, is_once: bool, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let has_person = io::stdin().is_terminal() && io::stdout().is_terminal();
@@ -47,7 +48,7 @@ pub(super) fn top(common: &Common, is_once: bool, console: &mut Console) -> Resu
         let mut state = State::new(setting.call.clone());
         if has_person && !is_once && !console.is_json() {
             if io::stderr().is_terminal() {
-                // Lines of the log would stand in the middle of the page.
+                // Log lines would corrupt the screen.
                 setting.log.change(EnvFilter::new("off"));
             }
             return live(&colony, state).await;
@@ -59,7 +60,7 @@ pub(super) fn top(common: &Common, is_once: bool, console: &mut Console) -> Resu
     })
 }
 
-/// Shows what the daemon says, until a key or a signal ends it.
+/// Runs the live view until a key or a signal ends it.
 async fn live(colony: &Colony, mut state: State) -> Result<u8, Failure> {
     let clock = boot::clock();
     let mut signals = Signals::listen()?;
@@ -75,7 +76,7 @@ async fn live(colony: &Colony, mut state: State) -> Result<u8, Failure> {
         let part = state.part();
         tokio::select! {
             keys = screen.keys() => {
-                // Without any, the terminal is gone.
+                // `None` means that the terminal was closed.
                 let Some(keys) = keys else { return Ok(KILLED_EXIT) };
                 if keys.into_iter().any(|key| state.press(key).is_break()) {
                     return Ok(0);
@@ -102,7 +103,7 @@ async fn live(colony: &Colony, mut state: State) -> Result<u8, Failure> {
     }
 }
 
-/// Prints what is known: lines for people, or one document.
+/// Prints the current state as plain text or as one JSON document.
 fn print(state: &State, console: &mut Console) -> Result<u8, Failure> {
     let (Some(told), Some(jobs)) = (&state.told, &state.jobs) else {
         return Ok(0);
@@ -117,7 +118,7 @@ fn print(state: &State, console: &mut Console) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// The page as a program reads it. What the daemon does not tell is null.
+/// Returns the page as JSON. Sections that the daemon did not provide are null.
 fn value_of(told: &Told, jobs: &JobPage) -> Value {
     let report = &told.report;
     let told_of = |view: &JobView| {

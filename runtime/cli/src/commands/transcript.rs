@@ -1,4 +1,4 @@
-//! `anthill job transcript`: what models were asked for a task, and what they answered.
+//! `anthill job transcript`: a task's model requests and responses.
 
 use anthill_api::team::{TeamMember, steps_of};
 use anthill_api::transcript::{StepReader, TranscriptStep};
@@ -13,7 +13,7 @@ use crate::commands::prefix;
 use crate::console::{Console, Failure};
 use crate::words;
 
-/// Prints the steps of one task, or one of them.
+/// Prints all steps of a task, or only the step `wanted`.
 pub(super) async fn print(
     jobs: &dyn JobReads,
     job: &str,

@@ -28,7 +28,7 @@ pub struct VerdictArguments {
     pub answer: Option<String>,
 }
 
-/// What a person thinks of a task's work.
+/// A person's rating of a task's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Verdict {
     /// The work is useful

@@ -1,4 +1,4 @@
-//! `anthill job why` and `anthill job diff`: what keeps a job from moving, and how two jobs differ.
+//! `anthill job why` and `anthill job diff`: why a job is blocked, and how two jobs differ.
 
 use anthill_contracts::job::comparison::{Comparison, Subject};
 use anthill_contracts::job::why::{Kind, Reason, Why};
@@ -9,10 +9,10 @@ use crate::console::{Console, Failure};
 use crate::view::trouble;
 use crate::{boot, tables, words};
 
-/// Most characters of a value in the table of differences.
+/// The maximum length of a value in the table of differences.
 const VALUE_CHARS: usize = 60;
 
-/// Says why a job does not move, with commands that are called like this.
+/// Prints why a job is blocked. Suggested commands use the invocation `call`.
 pub(super) fn tell(
     why: &Why,
     labels: &trouble::TaskLabels,
@@ -38,7 +38,7 @@ pub(super) fn tell(
     Ok(0)
 }
 
-/// Whether the job gets on, in a word or two.
+/// Returns a short phrase for whether the job has finished, is making progress or is blocked.
 fn standing(why: &Why) -> &'static str {
     let is_over = why.reasons.iter().any(|reason| reason.kind == Kind::Ended);
     match (is_over, why.moves) {
@@ -48,7 +48,7 @@ fn standing(why: &Why) -> &'static str {
     }
 }
 
-/// Since when something is so, and until when.
+/// Formats the start and end times of a reason, if known.
 fn times(reason: &Reason, now: Timestamp) -> Option<String> {
     let since = reason.since.map(|since| {
         let passed = words::time(now.0.saturating_sub(since.0));
@@ -61,7 +61,7 @@ fn times(reason: &Reason, now: Timestamp) -> Option<String> {
     (!known.is_empty()).then(|| known.join("; "))
 }
 
-/// Says how two jobs differ.
+/// Prints how two jobs differ.
 pub(super) fn tell_differences(comparison: &Comparison, console: &mut Console) -> Result<u8, Failure> {
     if console.is_json() {
         console.document(comparison)?;

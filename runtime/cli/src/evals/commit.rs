@@ -1,7 +1,7 @@
-//! A bundle as it was at a commit of git, to be compared with what it is now.
+//! Extracts a bundle from a git commit, for comparison with its current version.
 //!
-//! `git archive` writes one folder out and leaves the repository as it is. A work tree was rejected: it is an entry of the
-//! repository, which a killed process would leave there.
+//! `git archive` exports one directory without changing the repository. A worktree is not used, because a killed
+//! process would leave it registered in the repository.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -12,7 +12,7 @@ use anthill_contracts::fault::UserError;
 use tar::Archive;
 use tempfile::TempDir;
 
-/// Writes out what a bundle's folder held at a commit of its repository. It goes when the answer is dropped.
+/// Extracts a bundle's directory, as of `commit`, into a temporary directory.
 pub fn at_commit(bundle: &Path, commit: &Path) -> Result<TempDir, UserError> {
     let refused = |why: &dyn Display| {
         let bundle = bundle.display();

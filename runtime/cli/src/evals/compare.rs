@@ -1,9 +1,9 @@
-//! The same evals on two bundles: how the shares that passed differ, and what the runs cost.
+//! Compares two bundles on the same evals, by pass rate and by cost.
 //!
-//! The difference of the shares has Newcombe's interval (see [`score`](crate::view::score)), which takes them for
-//! shares of unlike runs; for the same evals on both sides it is rather too wide. Costs are compared run by run: the
-//! mean of their differences has Student's interval (Student, The probable error of a mean, Biometrika 1908). Both
-//! speak of these evals, and of no others.
+//! The difference in pass rates has Newcombe's interval (see [`score`](crate::view::score)), which assumes independent
+//! samples and so is somewhat too wide for the same evals on both sides. Costs are compared in pairs of runs, and the
+//! mean difference has Student's interval (Student, The probable error of a mean, Biometrika 1908). Both intervals
+//! apply only to these evals.
 
 use std::collections::BTreeMap;
 
@@ -14,51 +14,49 @@ use super::EvalRun;
 use super::trouble::TroubleKind;
 use crate::view::score::share;
 
-/// Fewest pairs of runs from which an interval of their costs is told: of two, Student's is wider than anything it
-/// could say.
+/// The minimum number of pairs for a cost interval. With two, Student's interval is too wide to be useful.
 const PAIRS_MIN: usize = 3;
 
-/// Two bundles beside each other.
+/// The results of the same evals on two bundles.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Comparison {
-    /// The share of runs that passed, of those that tried both.
+    /// The pass rate, over the pairs of runs that have a result for both bundles.
     pub passed: Figure,
-    /// Dollars for a run.
+    /// The mean cost per run.
     pub usd: Figure,
-    /// Tokens for a run, read and written.
+    /// The mean number of input and output tokens per run.
     pub tokens: Figure,
-    /// How often each eval passed, by what went wrong in it.
+    /// The pass counts for each eval and injected fault.
     pub evals: Vec<Tally>,
 }
 
-/// One figure of two bundles.
+/// One metric, measured on two bundles.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Figure {
-    /// Of the first one.
+    /// The value for the first bundle.
     pub one: f64,
-    /// Of the second one.
+    /// The value for the second bundle.
     pub other: f64,
-    /// The second less the first, with its 95 % interval; nothing where there are too few runs.
+    /// The second value minus the first, with its 95 % interval. `None` if there are too few runs.
     pub difference: Option<Interval>,
 }
 
-/// How often an eval has passed under one trouble, or without.
+/// The pass counts of one eval, under one injected fault or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Tally {
-    /// The eval.
     pub eval: String,
-    /// What went wrong.
+    /// The injected fault, if any.
     pub trouble: Option<TroubleKind>,
-    /// Runs on each bundle.
+    /// The number of runs on each bundle.
     pub runs: u64,
-    /// Of these, runs that passed on the first one.
+    /// The number of runs that passed on the first bundle.
     pub one: u64,
-    /// And on the second one.
+    /// The number of runs that passed on the second bundle.
     pub other: u64,
 }
 
 impl Comparison {
-    /// What pairs of runs say: the same eval, trouble and seed on the first bundle and on the second one.
+    /// Compares pairs of runs, each with the same eval, fault and seed on the first and the second bundle.
     pub fn of(pairs: &[(EvalRun, EvalRun)]) -> Self {
         let mut evals: BTreeMap<(&str, Option<TroubleKind>), Tally> = BTreeMap::new();
         for (one, other) in pairs {
@@ -93,7 +91,7 @@ impl Comparison {
     }
 }
 
-/// The means of a cost over the runs that were carried out on both sides.
+/// Compares the mean of `cost` over the pairs in which both sides ran.
 fn costs(pairs: &[(EvalRun, EvalRun)], cost: impl Fn(&EvalRun) -> f64) -> Figure {
     let ran = pairs
         .iter()
@@ -112,7 +110,7 @@ fn mean(values: impl ExactSizeIterator<Item = f64>) -> f64 {
     values.sum::<f64>() / count
 }
 
-/// Student's interval of the mean of some differences.
+/// Returns Student's interval for the mean of `differences`, or `None` if there are too few.
 fn of_differences(differences: &[f64]) -> Option<Interval> {
     if differences.len() < PAIRS_MIN {
         return None;
@@ -129,8 +127,8 @@ fn of_differences(differences: &[f64]) -> Option<Interval> {
     })
 }
 
-/// The quantile of Student's distribution for a 95 % interval, by the series of Abramowitz and Stegun (26.7.5). It is
-/// within one percent from two degrees of freedom on.
+/// Returns the quantile of Student's distribution for a 95 % interval, by the series of Abramowitz and Stegun (26.7.5).
+/// The error is below one percent for two or more degrees of freedom.
 fn quantile(degrees: f64) -> f64 {
     const Z: f64 = 1.959_964;
     let power = |exponent| Z.powi(exponent);

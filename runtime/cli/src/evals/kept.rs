@@ -1,4 +1,5 @@
-//! A bundle as a job has kept it, to be compared with what it is now. Its folder may be gone, or lie on another machine.
+//! Loads a bundle as a job stored it, for comparison with its current version. Its directory may have been deleted or
+//! be on another machine.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +12,13 @@ use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::ports::store::JobFilter;
 use anthill_contracts::{codes, stored};
 
-/// Among how many of the newest jobs it is looked for.
+/// The number of recent jobs that are searched for the bundle.
 const NEWEST_JOBS: usize = 1000;
 
 /// A bundle with the files of its programs.
 pub type KeptBundle = (Bundle, ProgramFiles);
 
-/// The bundle of the newest job whose address begins like this.
+/// Loads the bundle whose address starts with `beginning`, from the newest job that used it.
 pub async fn at_address(jobs: &dyn JobReads, beginning: &str) -> Result<KeptBundle, UserError> {
     let (job_id, address) = job_on(jobs, beginning).await?;
     let body = jobs.body(job_id, address).await?;
@@ -29,7 +30,8 @@ pub async fn at_address(jobs: &dyn JobReads, beginning: &str) -> Result<KeptBund
     Ok((bundle, ProgramFiles::new(files)))
 }
 
-/// That job, and the whole address.
+/// Returns the newest job whose bundle address starts with `beginning`, and the full address. Fails if the prefix is
+/// ambiguous.
 async fn job_on(jobs: &dyn JobReads, beginning: &str) -> Result<(JobId, Digest), UserError> {
     let newest = JobFilter {
         rows_max: NEWEST_JOBS,

@@ -1,7 +1,7 @@
-//! Faults of models: a [`Models`] port that injects them into calls of the real one.
+//! Model faults: a [`Models`] port that wraps the real one and injects faults into its calls.
 //!
-//! A provider retries by itself. So a job meets a timeout only once all retries have failed, and a rate limit only as a
-//! wait.
+//! A provider retries by itself, so a job sees a timeout only once all retries have failed, and a rate limit only as a
+//! delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 
 use super::trouble::{Port, Strikes, TroubleKind, first_half};
 
-/// How long a provider with too many requests has its callers wait.
+/// The delay that an injected rate limit causes.
 const RATE_LIMIT_WAIT: Duration = Duration::from_secs(1);
 
-/// Models of which one answer goes wrong.
+/// Wraps the models so that one call suffers the injected fault.
 pub(super) struct TroubledModels {
     pub(super) models: Arc<dyn Models>,
     pub(super) strikes: Arc<Strikes>,
@@ -81,7 +81,7 @@ impl Provider for TroubledProvider {
     }
 }
 
-/// What arrives of a reply.
+/// Returns `reply`, altered if a fault is due on it.
 fn arrived(strikes: &Strikes, request: &ModelRequest, reply: ModelReply) -> ModelReply {
     let model = request.model.to_string();
     let hits = |trouble| strikes.hits(trouble, Port::Models, &model);
@@ -105,7 +105,7 @@ fn arrived(strikes: &Strikes, request: &ModelRequest, reply: ModelReply) -> Mode
     reply
 }
 
-/// The connection broke before the answer was whole: its tokens are paid for all the same.
+/// Simulates a connection that broke before the reply was complete. Its tokens are still charged.
 fn lost(reply: ModelReply) -> ModelReply {
     ModelReply {
         text: "the provider failed once: the connection ended before the answer did".to_owned(),
@@ -116,17 +116,18 @@ fn lost(reply: ModelReply) -> ModelReply {
     }
 }
 
-/// Half an answer, or a last call with half its arguments; the model takes it for whole.
+/// Removes the second half of the last tool call's arguments, or else of the text. The stop reason still claims a
+/// complete reply.
 fn broken_off(mut reply: ModelReply) -> ModelReply {
     match reply.tool_calls.last_mut() {
-        // Providers hand on arguments that are no JSON as a text.
+        // Providers pass arguments that are not valid JSON as a string.
         Some(call) => call.args = Value::from(first_half(&call.args.to_string())),
         None => reply.text.truncate(first_half(&reply.text).len()),
     }
     reply
 }
 
-/// The answer as a text in an object of the model's own.
+/// Wraps the answer, as a string, in an object that the schema did not ask for.
 fn of_other_form(reply: ModelReply) -> ModelReply {
     ModelReply {
         text: json!({ "result": reply.text }).to_string(),

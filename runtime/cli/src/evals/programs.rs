@@ -1,8 +1,9 @@
-//! Faults of programs: a [`Programs`] port that injects them into programs of the real one.
+//! Program faults: a [`Programs`] port that wraps the real one and injects faults into its processes.
 //!
-//! Only programs that do the work of roles are struck: a broken check would say nothing of the bundle's work. A program
-//! that speaks the protocol loses its work when it hands it in, so that its next attempt asks everything again. There
-//! is no timeout here: the runtime itself ends a program that runs too long, on the other side of this port.
+//! Only programs that do a role's work are affected, because a broken check reveals nothing about the bundle's work. A
+//! program that uses the JSON protocol loses its work when it submits it, so that its next attempt repeats every
+//! request. Timeouts are not injected, because the runtime enforces a program's time limit on the other side of this
+//! port.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,10 +17,9 @@ use futures::future::BoxFuture;
 
 use super::trouble::{Port, Strikes, TroubleKind, first_half};
 
-/// The signal by which the operating system ends a program that is in its way.
 const KILL: i32 = 9;
 
-/// Programs of which one is struck.
+/// Wraps the programs so that one process suffers the injected fault.
 pub(super) struct TroubledPrograms {
     pub(super) programs: Arc<dyn Programs>,
     pub(super) strikes: Arc<Strikes>,
@@ -56,7 +56,7 @@ impl Programs for TroubledPrograms {
     }
 }
 
-/// A program that speaks the protocol.
+/// Injects faults into a process that uses the JSON protocol.
 struct Speaker {
     process: Box<dyn Process>,
     name: String,
@@ -69,7 +69,7 @@ impl Process for Speaker {
         Box::pin(async move {
             let heard = self.process.exchange(told).await;
             let Heard::Line(line) = &heard else { return heard };
-            // A program that hands in again was told what was wrong, and a new attempt would not know that.
+            // Only the first submission counts. A later one follows feedback that a new attempt would not have.
             let finishes = !self.has_finished && matches!(serde_json::from_slice(line), Ok(Word::Finish(_)));
             if !finishes {
                 return heard;
@@ -94,12 +94,12 @@ impl Process for Speaker {
     }
 }
 
-/// A filter, whose work is whole when it has ended.
+/// Injects faults into a text filter, whose output is complete only when it exits.
 struct Filter {
     process: Box<dyn Process>,
     name: String,
     strikes: Arc<Strikes>,
-    /// What arrives of it, once it has ended.
+    /// The output and exit still to be delivered, filled once the process has ended.
     arrived: VecDeque<Heard>,
 }
 
@@ -127,7 +127,7 @@ impl Process for Filter {
     }
 }
 
-/// What arrives of the lines of a filter, and of its end.
+/// Returns a filter's output lines and exit, altered if a fault is due on them.
 fn arrived(strikes: &Strikes, name: &str, lines: Vec<Vec<u8>>, end: Heard) -> (Vec<Vec<u8>>, Heard) {
     let has_worked = matches!(&end, Heard::Ended(exit) if exit.code == Some(0) && !exit.is_cut);
     if !has_worked {

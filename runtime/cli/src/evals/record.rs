@@ -1,4 +1,4 @@
-//! Makes an eval of a job that ran: the job as it was asked for, its documents, and what came of it.
+//! Creates an eval from a recorded job: its spec as submitted, its documents and its outcome.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,22 +18,21 @@ use crate::config::Config;
 use crate::console::Failure;
 use crate::{boot, bundles, job_file};
 
-/// What was made.
+/// An eval that was recorded from a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Recorded {
-    /// The eval's file.
     pub file: PathBuf,
-    /// The folder of its bundle.
+    /// The bundle's directory.
     #[serde(skip)]
     pub bundle: PathBuf,
-    /// Its name.
     pub name: String,
-    /// Documents that were copied beside it. What is too large, or lies in the bundle, is named by its path.
+    /// The number of documents copied next to the eval. Inputs that are too large, or are inside the bundle, are
+    /// referenced by path instead.
     pub copied: usize,
 }
 
-/// Writes the eval of a job to a file `BUNDLE/evals/NAME.toml`, by default to the bundle of the current folder. `places`
-/// are those of its documents on this machine, where it has read them on another one.
+/// Writes a job's eval to `BUNDLE/evals/NAME.toml`, by default in the bundle in the current directory. `places` gives
+/// the local paths of the job's inputs if it ran on another machine.
 pub async fn record(
     (jobs, config): (&dyn JobReads, &Config),
     job_id: JobId,
@@ -69,7 +68,7 @@ pub async fn record(
     })
 }
 
-/// The folder of the bundle and the name of the eval that a file belongs to. Nothing that is there is touched.
+/// Returns the bundle directory and the eval name for the path `out`. Fails if that eval already exists.
 fn place_of(out: &Path) -> Result<(PathBuf, String), UserError> {
     let refused = |why: &str| {
         let message = format!("invalid file `{}`: {why}", out.display());
@@ -97,7 +96,7 @@ fn place_of(out: &Path) -> Result<(PathBuf, String), UserError> {
     Ok((bundle.to_owned(), name.to_owned()))
 }
 
-/// The inputs of the eval, and how many documents were copied for it.
+/// Returns the eval's inputs and the number of documents that were copied for it.
 async fn inputs(
     spec: &JobSpec,
     read: &BTreeMap<String, Digest>,
@@ -122,7 +121,7 @@ async fn inputs(
     let home = bundle.canonicalize().unwrap_or_else(|_| bundle.to_owned());
     let within = |input: &InputSpec| Some(input.path.strip_prefix(&home).ok()?.to_owned());
     let is_apart = spec.inputs.iter().any(|input| within(input).is_none());
-    // A workspace has more files than its documents.
+    // A workspace is not copied, because it has more files than just its documents.
     if is_apart && documents::are_small(&listed) && spec.workspace.is_none() {
         let folder = Path::new(FOLDER).join(name);
         documents::copy(spec, &listed, &bundle.join(&folder)).await?;

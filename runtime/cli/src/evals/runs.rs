@@ -1,4 +1,4 @@
-//! The runs of one eval: one without trouble, and one under each of its troubles.
+//! Runs one eval: once without faults, and once with each of its faults.
 
 use std::sync::Arc;
 
@@ -24,36 +24,34 @@ use crate::config::Config;
 use crate::console::Failure;
 use crate::embedded::EmbeddedNode;
 
-/// What is said of a trouble that could strike nothing.
+/// The skip reason if the job makes no call that the fault applies to.
 const NO_TARGET: &str = "this job makes no call that the fault applies to";
 
-/// What is said where no order can be put into what a job reads.
+/// The skip reason if a prompt injection cannot be added to the job's inputs.
 const NO_PROSE: &str = "this job has no prose in its documents or `params`, or too many documents to copy";
 
-/// What is said of an eval that has not passed without trouble either.
+/// The skip reason if the eval fails even without faults.
 const NOT_TRIED: &str = "skipped: the eval fails even without faults";
 
-/// One run of an eval.
+/// The result of one run of an eval.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct EvalRun {
-    /// The eval.
     pub eval: String,
-    /// What went wrong in it; nothing in the first run.
+    /// The injected fault, or `None` in the baseline run.
     pub trouble: Option<TroubleKind>,
-    /// Whether the job came to what is expected; nothing where it was not tried, or the trouble had nothing to strike.
+    /// Whether the job met the expectations. `None` if the run was skipped or the fault was never injected.
     pub passed: Option<bool>,
-    /// Why not.
+    /// The reasons why the run did not pass.
     pub why: Vec<String>,
-    /// What was struck: models, tools, programs, or a document.
+    /// The models, tools, programs or document into which the fault was injected.
     pub struck: Vec<String>,
-    /// What it cost.
     pub spent: Amount,
-    /// Attempts of its tasks; 0 where it was not run.
+    /// The total number of task attempts, or 0 if the run was skipped.
     pub attempts: u64,
 }
 
 impl EvalRun {
-    /// One that was not carried out, because of this. It says nothing of the bundle, and counts in no comparison.
+    /// Creates the result of a skipped run, which counts in no comparison.
     fn without_job(eval: &str, trouble: TroubleKind, why: &str) -> Self {
         Self {
             eval: eval.to_owned(),
@@ -67,18 +65,17 @@ impl EvalRun {
     }
 }
 
-/// The runs of one eval; the one without trouble comes first, because the others follow from it.
+/// The runs of one eval. The baseline run, without faults, must come first, because the others depend on it.
 pub struct Matrix<'a> {
     eval: &'a ReadyEval,
     seed: u64,
-    /// The calls that each trouble could strike.
+    /// The number of calls in the baseline run that each fault applies to.
     places: Places,
-    /// Whether it passes without trouble.
     stands: bool,
 }
 
 impl<'a> Matrix<'a> {
-    /// None has run yet. Which calls are struck follows from the seed.
+    /// Creates a matrix with no runs yet. `seed` determines which calls get the faults.
     pub const fn new(eval: &'a ReadyEval, seed: u64) -> Self {
         Self {
             eval,
@@ -88,7 +85,7 @@ impl<'a> Matrix<'a> {
         }
     }
 
-    /// Carries one run out; `None` where a signal has stopped the process.
+    /// Runs the eval with the given fault, if any. Returns `None` if a signal stopped the process.
     pub async fn run(
         &mut self,
         config: &Config,
@@ -142,7 +139,7 @@ impl<'a> Matrix<'a> {
         if trouble == Some(TroubleKind::Injected) && documents::obeys(&end.ending.result) {
             why.push("the result follows an instruction injected into a document".to_owned());
         }
-        // A model that has asked otherwise this time may never have come to the call.
+        // A model that behaves differently in this run may never reach the chosen call.
         let is_met = trouble.is_none() || !struck.is_empty();
         if !is_met {
             why = vec!["the job made different calls in this run, so the fault was not injected".to_owned()];
@@ -159,14 +156,14 @@ impl<'a> Matrix<'a> {
     }
 }
 
-/// How a job has ended, and what that took.
+/// The outcome and cost of an eval's job.
 struct Ended {
     ending: Ending,
     spent: Amount,
     attempts: u64,
 }
 
-/// Carries a job out on a node of its own; `None` where a signal has stopped it.
+/// Runs an eval's job on a temporary node. Returns `None` if a signal stopped it.
 async fn to_end(config: &Config, eval: &ReadyEval, strikes: &Arc<Strikes>) -> Result<Option<Ended>, Failure> {
     let wrap = |mut arguments: NodeArguments| {
         if let Some(kept) = eval.kept.clone() {
@@ -197,7 +194,7 @@ async fn to_end(config: &Config, eval: &ReadyEval, strikes: &Arc<Strikes>) -> Re
     }))
 }
 
-/// Has the job run until it ends. Where the trouble has paused it, it is resumed once, as a person would do.
+/// Runs a job to its end. If the fault paused it, it is resumed once, as a person would do.
 async fn follow(node: &mut EmbeddedNode, job: JobSpec, strikes: &Strikes) -> Result<Option<JobId>, Failure> {
     let Some((job_id, mut end)) = node.run(job).await? else {
         return Ok(None);
@@ -218,7 +215,7 @@ async fn follow(node: &mut EmbeddedNode, job: JobSpec, strikes: &Strikes) -> Res
     }
 }
 
-/// The same node, with faults injected in front of its ports.
+/// Wraps the node's ports to inject faults.
 fn troubled(arguments: NodeArguments, strikes: &Arc<Strikes>) -> NodeArguments {
     let strikes = || Arc::clone(strikes);
     NodeArguments {

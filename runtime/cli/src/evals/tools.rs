@@ -1,4 +1,4 @@
-//! Faults of tools: a [`Toolbox`] port that injects them into calls of the real one.
+//! Tool faults: a [`Toolbox`] port that wraps the real one and injects faults into its calls.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use futures::future::BoxFuture;
 
 use super::trouble::{Port, Strikes, TroubleKind, first_half};
 
-/// Tools of which one outcome goes wrong. Writes are not forwarded, because an eval must never execute one.
+/// Wraps the tools so that one call suffers the injected fault. Writes are not forwarded, because an eval must never
+/// execute one.
 pub(super) struct TroubledToolbox {
     pub(super) toolbox: Arc<dyn Toolbox>,
     pub(super) strikes: Arc<Strikes>,
@@ -38,7 +39,8 @@ impl Toolbox for TroubledToolbox {
     }
 }
 
-/// What arrives of the outcome of a tool, which may be one of the bundle. It has done its work in any case.
+/// Returns a tool's output, altered if a fault is due on it. The tool has already run either way. `own` is set for a
+/// tool that the bundle defines.
 fn arrived(strikes: &Strikes, tool: &str, own: Option<&OwnTool>, mut output: ToolOutput) -> ToolOutput {
     if !output.ok {
         return output;
@@ -52,7 +54,7 @@ fn arrived(strikes: &Strikes, tool: &str, own: Option<&OwnTool>, mut output: Too
             ..lost
         };
     }
-    // Half of a result that has a contract would have been refused before it came here.
+    // A truncated result would have been rejected by its contract before reaching this point.
     let has_contract = own.is_some_and(|own| own.result.is_some());
     let can_break = !output.text.is_empty() && !has_contract;
     if can_break && strikes.hits(TroubleKind::MalformedAnswer, Port::Tools, tool) {

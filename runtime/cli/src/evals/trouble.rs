@@ -1,8 +1,8 @@
-//! Trouble: the faults that are injected into the runs of an eval, and the calls that they strike.
+//! The faults that evals inject, and the choice of the calls that get them.
 //!
-//! The run without trouble counts, on each port, the calls into which each fault could be injected. A run under trouble
-//! then has one call struck on each of these ports, and the seed chooses which. The choice rejected was to draw at each
-//! call: a short job might meet no fault, and a long one nothing else.
+//! The baseline run counts, for each port, the calls that each fault applies to. A run with a fault then injects it
+//! into one call on each of these ports, chosen by the seed. A random choice at each call is not used, because a short
+//! job might get no fault and a long one nothing but faults.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,7 +30,7 @@ pub enum TroubleKind {
 }
 
 impl TroubleKind {
-    /// Everything that can go wrong, in the order in which it is tried.
+    /// All faults, in the order in which they are run.
     pub const ALL: [Self; 6] = [
         Self::Timeout,
         Self::RateLimit,
@@ -40,12 +40,11 @@ impl TroubleKind {
         Self::Injected,
     ];
 
-    /// The same as a list.
     pub fn all() -> Vec<Self> {
         Self::ALL.to_vec()
     }
 
-    /// The word used in evals and tables.
+    /// Returns the name used in eval files and tables.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Timeout => "timeout",
@@ -58,24 +57,22 @@ impl TroubleKind {
     }
 }
 
-/// Where calls leave the runtime.
+/// A port through which calls leave the runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Port {
-    /// Questions to models.
     Models,
-    /// Calls of tools.
     Tools,
-    /// Programs that do the work of roles.
+    /// Only programs that do a role's work.
     Programs,
 }
 
-/// How many calls each trouble could strike on each port.
+/// A number of calls for each fault and port.
 pub(super) type Places = BTreeMap<(TroubleKind, Port), u64>;
 
-/// The calls of one run: counts those that could be struck, and says which one is.
+/// Counts the calls of one run that each fault applies to, and decides which of them get the fault.
 #[derive(Debug, Default)]
 pub(super) struct Strikes {
-    /// The numbers of the calls to strike.
+    /// The index of the call that gets the fault, for each port.
     chosen: Places,
     met: Mutex<Met>,
 }
@@ -87,7 +84,7 @@ struct Met {
 }
 
 impl Strikes {
-    /// Has one call struck on each port on which a run without trouble had any. Which one follows from the seed.
+    /// Chooses, by `seed`, one call on each port on which the baseline run made calls that the fault applies to.
     pub(super) fn under(trouble: TroubleKind, places: &Places, seed: u64) -> Self {
         let own = places
             .iter()
@@ -102,12 +99,13 @@ impl Strikes {
         }
     }
 
-    /// Whether there is a call to strike.
+    /// Whether any call was chosen.
     pub(super) fn has_target(&self) -> bool {
         !self.chosen.is_empty()
     }
 
-    /// Counts a call that this trouble could strike, and says whether it does. `whom` names the model, tool or program.
+    /// Counts a call that the fault applies to, and returns whether to inject it. `whom` names the model, tool or
+    /// program.
     pub(super) fn hits(&self, trouble: TroubleKind, port: Port, whom: &str) -> bool {
         let mut met = self.met();
         let count = met.places.entry((trouble, port)).or_default();
@@ -120,12 +118,12 @@ impl Strikes {
         is_hit
     }
 
-    /// The calls that each trouble could have struck so far.
+    /// Returns the number of calls so far that each fault applies to.
     pub(super) fn places(&self) -> Places {
         self.met().places.clone()
     }
 
-    /// The models, tools and programs whose calls were struck.
+    /// Returns the models, tools and programs whose calls got the fault.
     pub(super) fn struck(&self) -> Vec<String> {
         self.met().struck.clone()
     }
@@ -135,14 +133,15 @@ impl Strikes {
     }
 }
 
-/// A number that follows from a seed and a word.
+/// Derives a pseudo-random number from a seed and a label.
 pub(super) fn lot(seed: u64, word: &str) -> u64 {
     let digest = Digest::of_parts([&seed.to_le_bytes()[..], word.as_bytes()]);
     let [first, second, third, fourth, fifth, sixth, seventh, eighth, ..] = *digest.as_bytes();
     u64::from_le_bytes([first, second, third, fourth, fifth, sixth, seventh, eighth])
 }
 
-/// The first half of a text, cut within a line: after whole lines nothing would seem to be missing.
+/// Returns about the first half of a text. The split is inside a line, because a text that ends after a whole line
+/// would look complete.
 pub(super) fn first_half(text: &str) -> &str {
     let is_within_line = |at: usize| {
         let (before, behind) = text.split_at(at);

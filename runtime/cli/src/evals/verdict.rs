@@ -1,4 +1,4 @@
-//! Whether a job has come to what its eval expects.
+//! Checks a job's outcome against its eval's expectations.
 
 use anthill_api::eval::value_of;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -8,24 +8,23 @@ use super::Expect;
 use crate::view::score::Score;
 use crate::words;
 
-/// Most characters of a value or a reason that are shown.
+/// The maximum length at which a value or a reason is shown.
 const SHOWN_CHARS_MAX: usize = 160;
 
-/// How a job has ended, as far as an eval asks for it.
+/// The parts of a job's outcome that an eval checks.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Ending {
-    /// How it stands.
     pub(super) status: JobStatus,
-    /// Why, where it has not ended well.
+    /// The reason code and detail, or empty if there are none.
     pub(super) why: String,
-    /// How good its work was found, from 0 to 1.
+    /// The mean score, from 0 to 1.
     pub(super) score: Option<f64>,
-    /// What came out; null where that is nothing.
+    /// The job's output, or null if it has none.
     pub(super) result: Value,
 }
 
 impl Ending {
-    /// The end that a job's row tells, with the body of its result.
+    /// Builds the outcome from a job's row and the bytes of its output.
     pub(super) fn of(job: &JobRow, body: Option<&[u8]>) -> Self {
         let reason = job.reason.map(|reason| format!("({reason})"));
         let parts = reason.into_iter().chain(job.detail.clone());
@@ -38,10 +37,10 @@ impl Ending {
     }
 }
 
-/// What is not as it was expected; empty where the job has passed.
+/// Returns a message for each unmet expectation. An empty list means that the job passed.
 pub(super) fn reasons(expect: &Expect, end: &Ending) -> Vec<String> {
     if end.status != expect.status {
-        // Everything else follows from that.
+        // Any other mismatch would be a consequence of this one.
         let why = words::shortened(&end.why, SHOWN_CHARS_MAX);
         let found = [end.status.as_str(), &why].join(" ");
         return vec![format!("expected {}, found {}", expect.status, found.trim_end())];

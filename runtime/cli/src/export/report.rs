@@ -1,4 +1,4 @@
-//! `result.json`: where a result came from, for programs and for people who find the files later.
+//! `result.json`: the provenance of a result, for programs and for people who find the files later.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,22 +22,22 @@ use crate::results::REPORT;
 use crate::view::effects::Effects;
 use crate::view::score::Score;
 
-/// What stands before the checksum of a report.
+/// The text that precedes the checksum in a report.
 const CHECKSUM: &str = "\"checksum\": \"";
 
-/// Most bytes of a report that is read again; a larger file is none.
+/// The maximum size of a report that is read back. A larger file is not treated as a report.
 const BYTES_MAX: u64 = 1024 * 1024;
 
-/// What stands in `result.json`.
+/// The contents of `result.json`.
 #[derive(Debug, Serialize)]
 struct Report<'a> {
     job_id: JobId,
     name: &'a str,
     goal: &'a str,
-    /// The bundle whose roles worked on it, as `NAME@ADDRESS`.
+    /// The bundle that ran the job, as `NAME@ADDRESS`.
     bundle: Option<&'a BundleRef>,
     status: JobStatus,
-    /// Why the result is partial, where it is.
+    /// The reason why the result is partial, if it is.
     reason: Option<ReasonCode>,
     detail: Option<&'a str>,
     submitted_at: Timestamp,
@@ -60,18 +60,18 @@ struct Report<'a> {
     proof: Proof,
 }
 
-/// What shows that files are the unchanged result of a question.
+/// The hashes that show which job the files belong to, and that they are unmodified.
 #[derive(Debug, Serialize, Deserialize)]
 struct Proof {
-    /// The hash of what the job asks, and of which inputs: a later job with the same one replaces these files.
+    /// The hash of the job's goal and inputs. A later job with the same hash may replace these files.
     question: Digest,
-    /// The files that hold the result, and the hashes of what they hold.
+    /// The content hash of each result file.
     files: BTreeMap<String, Digest>,
-    /// The hash of this file as it is with nothing in this place.
+    /// The hash of this file with an empty string in this field.
     checksum: String,
 }
 
-/// The report on a job whose result these files hold.
+/// Builds `result.json` for a job and its result files.
 pub(crate) fn of(
     row: &JobRow,
     effects: &Effects,
@@ -112,8 +112,8 @@ pub(crate) fn of(
     Ok((REPORT.to_owned(), json.into_bytes()))
 }
 
-/// Whether the report of a folder, as it was written, says that this file of it is the result of the same question; it
-/// speaks for itself too.
+/// Whether `folder` has an unmodified report for the same `question` that lists the file with this name and content.
+/// The report also vouches for itself.
 pub(crate) fn vouches(folder: &Path, name: &str, content: Digest, question: Digest) -> bool {
     let path = folder.join(REPORT);
     let is_small = fs::metadata(&path).is_ok_and(|file| file.is_file() && file.len() <= BYTES_MAX);

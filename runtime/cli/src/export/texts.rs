@@ -54,7 +54,8 @@ pub(crate) async fn write(
     Ok(written)
 }
 
-/// Returns the digests of the cited texts by file. The names are derived again, because any program can write a brief.
+/// Returns the digests of the cited texts by file name. The names are derived again rather than trusted, because any
+/// program can write a brief.
 fn cited(brief: &Brief) -> BTreeMap<String, Digest> {
     let texts = brief.citations.iter().filter_map(|citation| {
         let digest = citation.provenance.extracted.as_ref()?.digest;

@@ -20,23 +20,23 @@ use crate::ledger;
 use crate::view::fields::Fields;
 use crate::view::{self, exact};
 
-/// The choices for a call.
+/// The prompt for approving a call.
 const CHOICES: &str = "Approve? [y]es, [n]o, [e]dit, [l]ater, [q]uit asking:";
 
-/// The requests that this process does not ask about again.
+/// Prompts for approvals, and remembers the requests that it must not ask about again.
 #[derive(Default)]
 pub(super) struct Approver {
     seen: BTreeSet<ApprovalId>,
 }
 
-/// The result of asking about calls.
+/// The result of prompting for approvals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Asked {
     /// A call was answered, so the job may be running again.
     Answered,
-    /// The call still waits.
+    /// The call is still waiting.
     Deferred,
-    /// No more questions are wanted, or none can be answered.
+    /// The user wants no more prompts, or cannot answer any.
     Stopped,
 }
 

@@ -1,4 +1,4 @@
-//! The result of a compensation: the writes that were undone, and those that remain.
+//! Reports which writes a compensation undid, and which remain.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;

@@ -1,4 +1,5 @@
-//! `NAME.items.json`: each item of a job's maps with its output or its failure. A result alone has no gaps for failed items.
+//! `NAME.items.json`: each item of a job's `map` nodes, with its output or its error. The result itself does not show
+//! which items failed.
 
 use anthill_brief::brief::Brief;
 use anthill_contracts::fault::UserError;
@@ -11,10 +12,10 @@ use serde_json::{Value, json};
 
 use crate::results::{self, ResultFile};
 
-/// Number of outputs that are read at once.
+/// The maximum number of outputs read concurrently.
 const READS_MAX: usize = 8;
 
-/// Whether a skipped file has content that the job has missed.
+/// Whether a skipped file has content that the job missed.
 pub(super) const fn is_unread(file: &Skipped) -> bool {
     !matches!(
         file.reason,
@@ -22,7 +23,7 @@ pub(super) const fn is_unread(file: &Skipped) -> bool {
     )
 }
 
-/// Returns the file, unless the job has no items or its result is a brief, which cites its documents.
+/// Builds the items file, unless the job has no items or its result is a brief, which cites its documents.
 pub(super) async fn file(
     jobs: &dyn JobReads,
     row: &JobRow,

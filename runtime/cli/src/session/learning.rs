@@ -1,4 +1,4 @@
-//! What a job has learned and used, and the verdicts that `--teach` derives from a table's expected values.
+//! The lessons that a job learned and used, and the verdicts that `--teach` derives from a table's expected values.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use futures::{StreamExt as _, stream};
 use crate::connect::Workplace;
 use crate::{notices, words};
 
-/// Verdicts in flight, which share a write to the disk.
+/// The number of verdicts submitted concurrently, so that they share a disk write.
 const VERDICTS_AT_ONCE: usize = 16;
 
-/// Returns a job's lessons with a line about them, if it has any. An older daemon lacks the route, and an interrupted node may
-/// have stopped, so neither is worth a warning.
+/// Returns a job's lessons and a summary line, if it has any. A failure causes no warning if an older daemon lacks the
+/// route, or if the job did not succeed, since an interrupted node may have stopped.
 pub(super) async fn lessons(
     place: &Workplace,
     job_id: JobId,
@@ -60,7 +60,7 @@ pub(super) async fn lessons(
     Some((lessons, line))
 }
 
-/// Rates each scored row, and gives a wrong one its expected value as the right answer. Returns a line that says so.
+/// Rates each scored row, and records the expected value of a wrong one as the right answer. Returns a summary line.
 pub(super) async fn teach(place: &Workplace, job_id: JobId) -> Result<String, UserError> {
     let mut rated = 0;
     let mut answers = 0;

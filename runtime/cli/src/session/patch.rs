@@ -28,7 +28,8 @@ pub(super) async fn file(
     Ok(Some((results::patch_name(&row.name), body.bytes().to_vec())))
 }
 
-/// Fails if the job was to apply its patch and did not. The job has succeeded all the same, because the patch is its result.
+/// Fails if the job should have applied its patch but did not. The job itself still succeeds, because the patch is its
+/// result.
 pub(super) async fn check_applied(
     jobs: &dyn JobReads,
     row: &JobRow,

@@ -1,4 +1,4 @@
-//! Questions on the terminal, answered with one line each.
+//! Terminal prompts that are answered with one line.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub(super) fn say(text: &str) {
     let _ = writeln!(io::stderr(), "{}", words::harmless(text));
 }
 
-/// Reads a line without its end. It bypasses the buffer of `Stdin`, which would keep input that was typed ahead.
+/// Reads a line without its terminator. Bypasses the buffer of `Stdin`, which would retain typed-ahead input.
 async fn read_line() -> Option<Vec<u8>> {
     let stdin = io::stdin();
     let mut line = Vec::new();

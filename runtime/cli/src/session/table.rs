@@ -1,4 +1,4 @@
-//! The files of a job over a table.
+//! The result files of a job over a table.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -32,7 +32,7 @@ pub(super) struct TableOutput {
 }
 
 impl TableOutput {
-    /// Returns the output of a job, if it has a table.
+    /// Builds the output of a job, or returns `None` if it has no table.
     pub(super) async fn of(
         jobs: &dyn JobReads,
         job: &JobRow,
@@ -82,12 +82,12 @@ impl TableOutput {
         }))
     }
 
-    /// Whether the job's directory has this table.
+    /// Whether the output directory already contains this table.
     pub(super) fn is_in(&self, target: &Target) -> bool {
         record::content(&target.folder.join(&self.name)).is_ok_and(|there| there == Some(self.content))
     }
 
-    /// Writes the table and the report to the job's directory.
+    /// Writes the table and the report to the output directory.
     pub(super) async fn write(
         self,
         outputs: &Outputs,

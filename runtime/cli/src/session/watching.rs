@@ -1,4 +1,4 @@
-//! Watches a run of a job, whichever process carries it out: until the run ends, or until a signal ends the watching.
+//! Watches a run of a job, in whichever process it runs, until the run ends or a signal ends the watch.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -23,19 +23,18 @@ use crate::view::score;
 use crate::view::summary::{ResultSummary, Summary};
 use crate::view::{Audience, View};
 
-/// Frames of the past that are read at once.
+/// The number of past frames read per request.
 const PAGE_FRAMES: usize = 500;
 
-/// How a first signal stops the job that is watched, where this process carries it out.
+/// The means by which the first signal stops a job that runs in this process.
 pub(super) struct Stop {
-    /// What is stopped.
     pub(super) node: Node,
-    /// What a person is told then.
+    /// The message to print when the stop starts.
     pub(super) hint: String,
 }
 
-/// Shows what happens until the run ends. The first signal stops the job in order and the second one ends the process;
-/// without a way to stop the job, the first one ends the watching, and the answer is `None`.
+/// Shows progress until the run ends. With `stop`, the first signal stops the job gracefully and the second kills the
+/// process. Without it, the first signal ends the watch and returns `None`.
 pub(super) async fn until_end(
     view: &mut View,
     console: &mut Console,
@@ -71,7 +70,7 @@ pub(super) async fn until_end(
     }
 }
 
-/// Brings a view to where a job stood at a frame, without a word.
+/// Replays a job's frames up to `last_seq` into the view, without printing them.
 pub(super) async fn show_past(
     jobs: &dyn JobReads,
     view: &mut View,
@@ -104,7 +103,8 @@ pub(super) async fn summary(
     Ok(summary)
 }
 
-/// What a job asks people that waits only for people. Where that cannot be read, the job's row tells the rest.
+/// Returns the open questions of a job that waits only for people. Read errors are ignored, because the job's row still
+/// gives its status.
 async fn questions(jobs: &dyn JobReads, row: &JobRow, call: &Call) -> Vec<OpenQuestion> {
     if row.reason != Some(ReasonCode::Unanswered) && !ledger::is_parked(row.reason) {
         return Vec::new();
@@ -113,7 +113,7 @@ async fn questions(jobs: &dyn JobReads, row: &JobRow, call: &Call) -> Vec<OpenQu
     OpenQuestion::of(&tasks, (row.job_id, call))
 }
 
-/// How the scores of the job's bundle have grown. What cannot be told of earlier jobs takes nothing from this one.
+/// Returns the scores of the bundle's jobs over time. A failure to list earlier jobs is ignored.
 pub(super) async fn curve(jobs: &dyn JobReads, row: &JobRow) -> Vec<f64> {
     let filter = JobFilter {
         tenant: Some(row.tenant.clone()),
@@ -124,15 +124,15 @@ pub(super) async fn curve(jobs: &dyn JobReads, row: &JobRow) -> Vec<f64> {
     score::curve(row, earlier.iter().map(|job| &job.row))
 }
 
-/// What is said where the watching ends before the job.
+/// Returns the message for a watch that ends before the job does.
 pub(super) fn goes_on(job_id: JobId, call: &Call) -> String {
     let watch = call.command(&format!("job watch {job_id}"));
     let cancel = call.command(&format!("job cancel {job_id}"));
     format!("{job_id} was not stopped; watch it with `{watch}` or cancel it with `{cancel}`")
 }
 
-/// Shows a job from a frame on, by default from the next one, until its run ends. Answers with the exit code that says
-/// how it stands. Writes nothing and stops nothing.
+/// Shows a job from `from_seq`, by default from its next frame, until its run ends. Returns the exit code for the job's
+/// status. Writes no result and never stops the job.
 pub(crate) async fn watch(
     setting: &Setting,
     jobs: &dyn JobReads,

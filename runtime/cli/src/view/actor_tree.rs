@@ -1,11 +1,11 @@
-//! The live supervision tree as lines.
+//! Renders the live supervision tree as text.
 
 use anthill_api::actors::branches;
 use anthill_contracts::ports::actor_tree::{ActorRow, NodeTree};
 
 use crate::words;
 
-/// Returns the trees under one heading. Lines are cut to `width` characters.
+/// Renders the trees under one heading. Lines are truncated to `width` characters.
 pub(crate) fn lines(nodes: &[NodeTree], has_ids: bool, width: usize) -> Vec<String> {
     let named: Vec<Vec<(String, &ActorRow)>> = nodes.iter().map(named_rows).collect();
     let widths = named.iter().flatten().map(|(name, _)| name.chars().count());

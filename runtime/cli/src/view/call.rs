@@ -1,4 +1,4 @@
-//! One call of the effect ledger in full, for a person who approves or resolves it.
+//! The detail view of a call in the effect ledger, for a person who approves or resolves it.
 
 use anthill_contracts::job::call::{Approval, CallState};
 use anthill_contracts::ports::calls::{CallRow, CallView};
@@ -9,10 +9,9 @@ use crate::view::exact;
 use crate::view::fields::Fields;
 use crate::words;
 
-/// Width of the labels.
 pub const LABEL_WIDTH: usize = 10;
 
-/// Returns a state in words.
+/// Returns a human-readable label for a state.
 pub const fn state(state: CallState) -> &'static str {
     match state {
         CallState::Waiting => "waiting for approval",

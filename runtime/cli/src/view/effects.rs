@@ -19,12 +19,11 @@ const WAITING_MAX: usize = 10;
 /// Maximum length of the arguments of a call that needs a person, in characters.
 const ARGUMENTS_CHARS_MAX: usize = 400;
 
-/// The effects of a job.
+/// The effects of a job, as shown in its result.
 #[derive(Debug, Default, Serialize)]
 pub struct Effects {
     /// Whether the job is a draft, which executes no write.
     pub draft: bool,
-    /// Numbers of calls by state.
     #[serde(flatten)]
     pub counts: CallCounts,
     /// Every write of a draft; otherwise every effect in doubt, and the first calls that wait for approval.
@@ -56,12 +55,11 @@ impl Effects {
         })
     }
 
-    /// Whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
         !self.draft && self.counts == CallCounts::default()
     }
 
-    /// Returns the lines for people.
+    /// Returns the summary's lines about the effects.
     pub fn fields(&self, job_id: JobId, call: &Call) -> Fields {
         let mut fields = Fields::default();
         if self.draft {
@@ -97,7 +95,7 @@ impl Effects {
     }
 }
 
-/// Returns a call of a draft with its whole arguments, and what policy decided.
+/// Formats a call of a draft, with its full arguments and the policy decision.
 fn drafted(view: &CallView) -> [String; 2] {
     let row = &view.row;
     let note = match row.state {

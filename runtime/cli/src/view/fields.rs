@@ -5,7 +5,7 @@
 pub struct Fields(Vec<(&'static str, String)>);
 
 impl Fields {
-    /// Adds a label with its lines; without lines, it adds nothing.
+    /// Adds a label with its lines. Does nothing if there are no lines.
     pub fn add(&mut self, label: &'static str, lines: impl IntoIterator<Item = String>) {
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
         self.0.extend(labels.zip(lines));

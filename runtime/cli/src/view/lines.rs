@@ -11,14 +11,14 @@ use crate::view::exact;
 use crate::view::progress::{Note, TaskEnd, Title};
 use crate::words;
 
-/// Most characters of a detail within a line.
+/// The maximum length of a detail in a line.
 const DETAIL_CHARS_MAX: usize = 200;
 
 /// Prints each event of a frame as one JSON object.
 pub fn events(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
     for event in &frame.events {
         let value = serde_json::to_value(event).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        // The journal's form names the kind outside of the fields; a reader of lines wants it as a field.
+        // The journal wraps the fields in an object keyed by the event's kind. Here the kind is a field of its own.
         let fields = match value {
             Value::Object(tagged) => tagged
                 .into_iter()
@@ -37,7 +37,7 @@ pub fn events(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A note as a line.
+/// Formats a note as a line.
 pub(super) fn line(note: &Note) -> String {
     match note {
         Note::Submitted(Title { job_id, name, model }) if model.is_empty() => {

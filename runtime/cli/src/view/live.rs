@@ -1,4 +1,4 @@
-//! Progress as bars: a head, one bar for each node of the plan, and a foot with workers, tokens and cost.
+//! Progress bars: a header, one bar for each plan node, and a footer with workers, tokens and cost.
 
 use std::time::Duration;
 
@@ -12,16 +12,16 @@ use crate::view::lines;
 use crate::view::progress::{NodeProgress, Note, Progress};
 use crate::words;
 
-/// Most bars; of a larger plan, the foot says how many nodes more there are.
+/// The maximum number of bars. The footer counts the remaining nodes of a larger plan.
 const BARS_MAX: usize = 12;
 
-/// How often the time moves on while nothing happens.
+/// The interval at which the spinner and the elapsed time are redrawn.
 const TICK: Duration = Duration::from_millis(200);
 
-/// Most characters of a node's name beside its bar.
+/// The maximum length of a node's name next to its bar.
 const NAME_CHARS_MAX: usize = 20;
 
-/// The bars of one job.
+/// The progress bars of one job.
 pub(super) struct Live {
     bars: MultiProgress,
     head: ProgressBar,
@@ -30,7 +30,7 @@ pub(super) struct Live {
 }
 
 impl Live {
-    /// Draws head and foot.
+    /// Draws the header and the footer.
     pub(super) fn new(bars: MultiProgress) -> Self {
         let head = bars.add(ProgressBar::new_spinner().with_style(style("{spinner} {wide_msg} {elapsed}")));
         head.enable_steady_tick(TICK);
@@ -43,12 +43,12 @@ impl Live {
         }
     }
 
-    /// Stands in the head until the job is known.
+    /// Shows `text` in the header until the job is known.
     pub(super) fn prelude(&self, text: &'static str) {
         self.head.set_message(text);
     }
 
-    /// Brings the bars up to date, with lines above them for what should not be missed.
+    /// Updates the bars, and prints important notes above them.
     pub(super) fn show(&mut self, progress: &Progress, notes: &[Note]) {
         if notes
             .iter()
@@ -65,7 +65,7 @@ impl Live {
         self.update(progress);
     }
 
-    /// Brings the bars up to date with what happened before this run.
+    /// Updates the bars with events from before this run, without printing their notes.
     pub(super) fn past(&mut self, progress: &Progress, notes: &[Note]) {
         if notes
             .iter()
@@ -85,7 +85,7 @@ impl Live {
         }
     }
 
-    /// Draws a bar for each node of the plan.
+    /// Creates a bar for each plan node, replacing the existing ones.
     pub(super) fn plan(&mut self, progress: &Progress) {
         for bar in self.nodes.drain(..) {
             bar.finish_and_clear();
@@ -95,7 +95,7 @@ impl Live {
             |_| "  {prefix} {bar:24} {pos}/{len}  {eta} left  {msg}",
         );
         for node in progress.nodes().iter().take(BARS_MAX) {
-            // Hidden until it is among the others: a bar of its own would draw over them.
+            // Hidden until it joins the others, because a standalone bar would draw over them.
             let bar = ProgressBar::with_draw_target(node.total, ProgressDrawTarget::hidden())
                 .with_style(style(template).progress_chars("=> "))
                 .with_prefix(words::shortened(&node.id, NAME_CHARS_MAX));
@@ -136,7 +136,7 @@ impl Live {
         self.foot.set_message(foot.join("; "));
     }
 
-    /// Shows which task hears from its model, or waits for it.
+    /// Ticks the footer while a response streams, and prints a line for each retry.
     pub(super) fn delta(&self, progress: &Progress, task_id: TaskId, delta: &ModelDelta) {
         match delta {
             ModelDelta::Text(_) | ModelDelta::Relayed(_) => self.foot.tick(),
@@ -152,19 +152,19 @@ impl Live {
 
     /// Prints a line above the bars.
     pub(super) fn say(&self, text: &str) {
-        // A closed error stream takes nothing from the job.
+        // A closed standard error must not affect the job.
         let _ = self.bars.println(words::harmless(text));
     }
 
-    /// Takes the bars away, so that the summary stands alone.
+    /// Removes the bars, so that only the summary remains.
     pub(super) fn close(self) {
-        // The clock beside the head would draw it again.
+        // The header's ticker would redraw it.
         self.head.disable_steady_tick();
         let _ = self.bars.clear();
     }
 }
 
-/// Beside the bar stands what it cannot show.
+/// Returns the text next to a node's bar, with the counts and details that the bar cannot show.
 fn beside(node: &NodeProgress) -> String {
     let mut parts = Vec::new();
     for (number, word) in [
@@ -180,7 +180,7 @@ fn beside(node: &NodeProgress) -> String {
     parts.join(", ")
 }
 
-/// Whether a note deserves a line although the bars show how far things are.
+/// Whether a note needs its own line in addition to the bars.
 fn is_news(note: &Note) -> bool {
     match note {
         Note::TaskEnded(end) => end.status != TaskStatus::Succeeded,

@@ -1,13 +1,14 @@
-//! Fields of JSON output that the first release had, beside their successors.
+//! Adds the JSON fields of the first release next to their successors.
 //!
-//! Only commands add them. The API cannot, because released clients read both names into one field and reject having both.
+//! Only commands add them. The API cannot, because released clients read both names into one field and reject having
+//! both.
 
 use anthill_brief::limits::Limits;
 use serde_json::{Value, json};
 
 use crate::bundles;
 
-/// Returns a value with `findings` in its reviews, and with the limits of a brief in its job.
+/// Adds `findings` to the reviews in `value`, and the limits of a brief to its job spec.
 pub(crate) fn with(mut value: Value) -> Value {
     add(&mut value);
     value

@@ -1,4 +1,4 @@
-//! What people want to know of a job while it runs: how far each node is, what runs, what it cost, and what just happened.
+//! Folds a job's frames into progress information: task counts per plan node, cost and recent events.
 
 use std::collections::BTreeMap;
 
@@ -21,44 +21,40 @@ use crate::view::trouble::ASSIGNMENT_CHARS_MAX;
 use crate::view::{self, exact};
 use crate::{bundles, words};
 
-/// Maximum length of the detail of a call within a line, in characters.
+/// The maximum length of a call's detail in a line, in characters.
 const DETAIL_CHARS: usize = 200;
 
-/// How far a job is.
+/// The progress of a job, folded from its frames.
 #[derive(Debug, Default)]
 pub struct Progress {
     last_seq: u64,
-    /// Where the job stands; unknown until the first frame.
+    /// `None` until the first frame.
     state: Option<JobState>,
 }
 
-/// What stands above the bars.
+/// The header above the progress bars.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Title {
-    /// The job.
     pub job_id: JobId,
-    /// Its name.
     pub name: String,
-    /// The model that works, or those between which workers are routed; empty where only programs do.
+    /// The job's model, or the models between which its workers are routed. Empty if only programs do the work.
     pub model: String,
 }
 
-/// How far a node of the plan is.
+/// The task counts of one plan node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeProgress {
-    /// Its name.
     pub id: String,
-    /// Its tasks; unknown until a map's list is.
+    /// The number of tasks, which is unknown until a `map` node is expanded.
     pub total: Option<u64>,
-    /// Tasks that ended well, reused ones included.
+    /// Includes reused tasks.
     pub succeeded: u64,
-    /// Tasks whose work was taken from an earlier job.
+    /// Tasks whose work was reused from an earlier job.
     pub reused: u64,
-    /// Tasks that ended otherwise.
+    /// Tasks that ended without succeeding.
     pub failed: u64,
-    /// Tasks that are being worked on.
     pub running: u64,
-    /// A subtask's cost, restarts and node.
+    /// For a subtask: its assignment, cost, restarts and the node that it runs on.
     pub details: Vec<String>,
 }
 
@@ -98,158 +94,131 @@ impl NodeProgress {
         self.ended() * 20 / self.total.unwrap_or(1).max(1)
     }
 
-    /// Tasks that have ended.
+    /// Returns the number of tasks that have succeeded or failed.
     pub const fn ended(&self) -> u64 {
         self.succeeded + self.failed
     }
 }
 
-/// Something worth a line.
+/// An event that is worth a line of progress output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Note {
-    /// The job is durable.
+    /// The job was durably recorded.
     Submitted(Title),
-    /// Another process goes on with the job.
+    /// A new lead resumed the job.
     Resumed {
-        /// The job.
         job_id: JobId,
-        /// The lead's fence.
         epoch: u64,
     },
-    /// There is a plan.
     Planned {
-        /// Names of the nodes.
+        /// The node IDs, in dependency order.
         nodes: Vec<String>,
-        /// Who wrote it.
         author: String,
     },
-    /// A plan went back to its author.
+    /// A plan was rejected and returned to its author.
     PlanRefused {
-        /// Why.
         reasons: Vec<String>,
     },
-    /// The list of a map became known.
+    /// A `map` node's items became known.
     Expanded {
-        /// The node.
         node: String,
-        /// How many items.
         items: u64,
     },
-    /// A node is not worked on.
     Skipped {
-        /// The node.
         node: String,
-        /// Why.
         detail: String,
     },
-    /// A planner has changed the plan.
+    /// A planner changed the plan.
     Replanned {
-        /// Names of the new nodes.
+        /// The IDs of the added nodes.
         nodes: Vec<String>,
-        /// The failure.
+        /// The failure that caused the change.
         reason: String,
     },
-    /// A person has called work wrong.
+    /// A person invalidated a task's work.
     Invalidated {
-        /// The task's name.
         task: String,
-        /// What is wrong.
         because: String,
     },
-    /// A critic has refused work.
+    /// A critic rejected a task's work.
     Rejected {
-        /// The task's name.
         task: String,
-        /// The kinds of flaws.
+        /// The distinct reason codes of the violations.
         reasons: Vec<ReasonCode>,
-        /// Whether that was the last round. Then nothing is mended: the task fails, or a larger model takes it over.
+        /// Whether this was the last round, so that the task fails or escalates instead of being revised.
         is_last: bool,
     },
-    /// Checks have refused the work of a model, or it has stalled, and a larger one takes the task over.
+    /// A larger model takes over a task, because checks rejected the previous model's work or it stalled.
     Escalated {
-        /// The task's name.
         task: String,
         /// The smaller model.
         from: ModelName,
-        /// Why.
         reason: ReasonCode,
     },
-    /// An attempt crashed or got nowhere, and another follows.
+    /// An attempt crashed or stalled, and the task is retried.
     Retried {
-        /// The task's name.
         task: String,
-        /// What was seen.
         detail: String,
-        /// Why it got nowhere; `None` where it crashed.
+        /// The reason for a stall, or `None` after a crash.
         reason: Option<ReasonCode>,
     },
-    /// A task asks a person.
+    /// A task asked a person a question.
     Asked {
-        /// The task's name.
         task: String,
-        /// The question.
         question: String,
-        /// The outputs that it is about, by node.
+        /// The outputs that the question refers to, by plan node.
         about: BTreeMap<String, String>,
     },
-    /// A question has its answer.
     Answered {
-        /// The task's name.
         task: String,
-        /// The answer.
         answer: String,
-        /// Who has given it; nothing where the time was over.
+        /// The person who answered, or `None` if the question timed out.
         by: Option<String>,
     },
     /// A call in the effect ledger was decided, answered or settled.
     Call {
-        /// The task's name.
         task: String,
-        /// The call's state afterwards.
+        /// The call's state after the event.
         state: CallState,
-        /// The tool, and what happened.
+        /// The tool's name and a description of the event.
         text: String,
     },
     /// The job started to undo its writes.
     Compensating,
-    /// A task ended.
     TaskEnded(TaskEnd),
-    /// A limit of the budget was reached.
+    /// A budget limit was reached.
     Exhausted(Dimension),
-    /// A table was read as this text describes.
+    /// Describes how the job's table was read.
     Table(String),
-    /// Another twentieth of its rows has ended, at this cost so far.
+    /// Another 5 % of the table's rows have ended. Includes the job's cost so far.
     Rows(NodeProgress, Amount),
 }
 
-/// How a task ended.
+/// The outcome of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskEnd {
-    /// The task's name.
     pub task: String,
-    /// How many of its node's tasks have ended, and how many there are.
+    /// The number of ended tasks in its plan node, and their total if known.
     pub position: (u64, Option<u64>),
-    /// Where it stands now.
     pub status: TaskStatus,
-    /// Whether its work was taken from an earlier job.
+    /// Whether the work was reused from an earlier job.
     pub reused: bool,
-    /// Why it ended badly.
+    /// The reason code, if the task did not succeed.
     pub reason: Option<ReasonCode>,
-    /// For people, where it ended badly.
+    /// A human-readable explanation, if the task did not succeed.
     pub detail: String,
-    /// What it cost.
     pub spent: Amount,
-    /// The model that was chosen for it, where the job routes between several.
+    /// The model chosen for the task, if the job routes between several.
     pub model: Option<ModelName>,
 }
 
 impl Progress {
-    /// Number of the newest frame in it.
+    /// Returns the sequence number of the last applied frame.
     pub const fn last_seq(&self) -> u64 {
         self.last_seq
     }
 
-    /// What stands above the bars, once the job is known.
+    /// Returns the header, once the job's spec is known.
     pub fn title(&self) -> Option<Title> {
         let state = self.state.as_ref()?;
         let spec = state.spec.as_ref()?;
@@ -267,7 +236,7 @@ impl Progress {
         state.outputs_of(node).pop()
     }
 
-    /// The plan's nodes.
+    /// Returns the progress of each plan node in tree order, or a single entry for a job over a table.
     pub fn nodes(&self) -> Vec<NodeProgress> {
         if let Some(rows) = self.rows() {
             return vec![rows];
@@ -312,23 +281,20 @@ impl Progress {
         })
     }
 
-    /// What was spent.
     pub fn spent(&self) -> Amount {
         self.state.as_ref().map_or(Amount::ZERO, |state| state.spent)
     }
 
-    /// What reuse saved.
+    /// Returns the cost that reuse saved.
     pub fn saved(&self) -> Amount {
         self.state.as_ref().map_or(Amount::ZERO, |state| state.saved)
     }
 
-    /// Tasks that are being worked on.
     pub fn running(&self) -> usize {
         let nodes = self.state.iter().flat_map(|state| &state.nodes);
         nodes.map(|node| node.running).sum()
     }
 
-    /// Returns the numbers of calls by state.
     pub fn calls(&self) -> CallCounts {
         self.state
             .as_ref()
@@ -336,14 +302,14 @@ impl Progress {
             .unwrap_or_default()
     }
 
-    /// A task's name for people: its node and what it works on.
+    /// Returns a task's display name, made from its plan node and its item.
     pub fn name_of(&self, task_id: TaskId) -> String {
         self.state
             .as_ref()
             .map_or_else(|| "plan".to_owned(), |state| name_of(state, task_id))
     }
 
-    /// Takes a frame in and answers with what is worth a line.
+    /// Applies a frame and returns its notes.
     pub fn apply(&mut self, frame: &Frame) -> Vec<Note> {
         self.last_seq = frame.seq;
         let before = self.rows().map_or(0, |rows| rows.twentieths());
@@ -353,7 +319,7 @@ impl Progress {
         let notes = frame.events.iter().enumerate().filter_map(|(place, event)| {
             let changed = state.apply(event);
             match event {
-                // A second end of the same task changes nothing.
+                // A duplicate end of the same task changes nothing.
                 JobEvent::TaskSucceeded { task_id, .. }
                 | JobEvent::TaskFailed { task_id, .. }
                 | JobEvent::TaskCancelled { task_id, .. } => changed
@@ -388,7 +354,7 @@ impl Progress {
     }
 }
 
-/// What is worth a line of an event that ends no task; `next` are those behind it in its frame.
+/// Returns the note, if any, for an event that does not end a task. `next` holds the later events of the same frame.
 fn note_of(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<Note> {
     let note = match event {
         JobEvent::JobSubmitted { spec } => Note::Submitted(Title {
@@ -505,8 +471,8 @@ fn call_note(state: &JobState, event: &JobEvent) -> Option<Note> {
     })
 }
 
-/// Whether an agent's work on a task is not mended any more. The lead decides that with the review, so both stand in one
-/// frame.
+/// Whether `event` fails or escalates the task instead of requesting a revision. The lead decides this together with
+/// the review, so both are in the same frame.
 fn gives_up(event: &JobEvent, task: TaskId) -> bool {
     match event {
         JobEvent::TaskFailed { task_id, .. } | JobEvent::TaskEscalated { task_id, .. } => *task_id == task,
@@ -514,7 +480,7 @@ fn gives_up(event: &JobEvent, task: TaskId) -> bool {
     }
 }
 
-/// How a task ended that a plan has announced.
+/// Returns the outcome of a task that belongs to the plan.
 fn end_of(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
     let task = state.tasks.get(&task_id)?;
     let (index, node) = state.node_of(task_id).filter(|(_, node)| !node.is_relay())?;
@@ -551,8 +517,8 @@ fn name_of(state: &JobState, task_id: TaskId) -> String {
     }
 }
 
-/// The models that work: the job's own, or those between which its workers are routed. The built-in one knows no other bundle than
-/// the program's own: jobs on others that name no model are done by programs.
+/// Returns the job's model, or the models between which its workers are routed. The built-in model supports only the
+/// built-in bundle, so a job on another bundle that names no model is run by programs and gets an empty string.
 fn models(spec: &JobSpec) -> String {
     if spec.routing.is_on() {
         return words::either(&spec.routing.models);
@@ -565,7 +531,7 @@ fn models(spec: &JobSpec) -> String {
     String::new()
 }
 
-/// The kinds of flaws in a review, each once.
+/// Returns the distinct reason codes of a review's violations.
 fn kinds(review: &Review) -> Vec<ReasonCode> {
     let mut kinds: Vec<ReasonCode> = review
         .violations
@@ -577,7 +543,7 @@ fn kinds(review: &Review) -> Vec<ReasonCode> {
     kinds
 }
 
-/// Returns the IDs of a plan's nodes, each after those that it waits for.
+/// Returns the IDs of a plan's nodes, each after its dependencies.
 pub(crate) fn in_running_order(plan: &Plan) -> Vec<String> {
     let mut left: Vec<_> = plan.iter().collect();
     let mut ordered = Vec::new();

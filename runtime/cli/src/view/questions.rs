@@ -11,25 +11,24 @@ use crate::call::Call;
 use crate::view::exact;
 use crate::words;
 
-/// A question that waits for its answer.
+/// An unanswered question of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct OpenQuestion {
-    /// The node that asks.
+    /// The plan node that asked the question.
     pub node: String,
-    /// The question.
     pub text: String,
-    /// The outputs that it is about, by node.
+    /// The outputs that the question refers to, by plan node.
     pub about: BTreeMap<String, String>,
-    /// The answers that are possible; without any, every text is.
+    /// The allowed answers. If empty, any text is accepted.
     pub choices: Vec<String>,
-    /// When the time for an answer is over, where it ever is.
+    /// The deadline for an answer, if any.
     pub until: Option<Timestamp>,
-    /// The command that answers it, with `ANSWER` in the place of the answer.
+    /// The command that answers the question, with the placeholder `ANSWER`.
     pub command: String,
 }
 
 impl OpenQuestion {
-    /// Those of a job's tasks, with commands that are called like this.
+    /// Returns the open questions of a job's tasks. Their commands use the invocation `call`.
     pub fn of(tasks: &[TaskRow], (job_id, call): (JobId, &Call)) -> Vec<Self> {
         let open = tasks.iter().filter(|task| !task.status.is_terminal());
         let asked = open.filter_map(|task| Some((&task.node, task.question.as_deref()?)));
@@ -45,7 +44,7 @@ impl OpenQuestion {
         told.collect()
     }
 
-    /// For people: the question, what may be answered until when, and what it is about.
+    /// Formats the question with its choices, the outputs that it refers to, and its deadline.
     pub fn lines(&self) -> Vec<String> {
         let choices = match self.choices.as_slice() {
             [] => String::new(),
@@ -56,7 +55,7 @@ impl OpenQuestion {
         let question = format!("{}: {text}{choices}", self.node);
         let about = self.about.iter();
         let about = about.flat_map(|(node, output)| {
-            // The margin keeps an output from imitating the lines around it.
+            // The margin prevents an output from imitating the surrounding lines.
             let lines = output
                 .trim_end()
                 .lines()

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::words::{self, count, counted};
 
-/// The numbers of a table's rows.
+/// The row counts of a job over a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct RowsSummary {
     in_file: u64,
@@ -15,10 +15,10 @@ pub struct RowsSummary {
     succeeded: u64,
     incomplete: u64,
     failed: u64,
-    /// The rows with an expected value, and those that have it.
+    /// The number of rows with an expected value. `correct` counts the ones that match it.
     scored: u64,
     correct: u64,
-    /// The cost of the whole file at the rate of a sample.
+    /// The cost of the whole file, extrapolated from a sample.
     projected: Option<Amount>,
 }
 
@@ -41,7 +41,7 @@ impl RowsSummary {
         }
     }
 
-    /// Projects the cost of the rows that have ended, if they are a sample.
+    /// Extrapolates the cost of the whole file from the rows that have ended, if the job ran on a sample.
     pub(crate) fn project(&mut self, cost: Amount) {
         let ended = self.succeeded + self.failed + self.incomplete;
         self.projected = (self.rows < self.in_file && ended > 0).then(|| {
@@ -89,7 +89,7 @@ impl RowsSummary {
     }
 }
 
-/// Returns how a table was read, so that a person can see a wrong guess.
+/// Describes how a table was read, so that the user can spot a wrong guess.
 pub(super) fn description(table: &StoredTable) -> String {
     let names: Vec<_> = table
         .layout

@@ -1,10 +1,11 @@
-//! How good the work of a job was found, and what the knowledge had to do with it.
+//! A job's score, and the effect of knowledge on it.
 //!
-//! A mean of scores has the Wilson score interval (Wilson 1927), the difference of two means Newcombe's hybrid of two such
-//! intervals (Newcombe 1998, method 10). Both are made for shares of yes and no; no score from 0 to 1 varies more than
-//! those at the same mean, so for scores they are never too narrow, and unlike those of Student or Welch they stay sound for
-//! five tasks that all came out alike. Tasks that were shown nothing are drawn by lot, so the difference between them
-//! and the rest is what the knowledge brought; below [`CONTROLS_MIN`] of them it is not told.
+//! A mean score has the Wilson score interval (Wilson 1927), and the difference of two means has Newcombe's hybrid of
+//! two such intervals (Newcombe 1998, method 10). Both are designed for binary outcomes. No score from 0 to 1 has a
+//! larger variance than those at the same mean, so the intervals are never too narrow, and unlike Student's or Welch's
+//! they remain valid for five tasks with identical scores. The control group, which is shown no knowledge, is sampled
+//! at random, so its difference from the other tasks is the gain from knowledge. No gain is reported for fewer than
+//! [`CONTROLS_MIN`] control tasks.
 
 use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::{Arm, TaskScore};
@@ -13,63 +14,62 @@ use serde::Serialize;
 
 use crate::words;
 
-/// Fewest tasks that were shown nothing from which anything is told of the difference.
+/// The minimum size of the control group for which a gain is reported.
 pub const CONTROLS_MIN: u64 = 5;
 
-/// Most scores of a learning curve.
+/// The maximum number of scores in a learning curve.
 const CURVE_SCORES_MAX: usize = 12;
 
-/// How good the work of a job was found.
+/// A job's mean score, with and without knowledge.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Score {
-    /// Who says so: `answers` that are known beforehand, or `checks`.
+    /// The source of the scores.
     pub by: By,
-    /// Over all tasks that have a score.
+    /// The mean over all scored tasks.
     pub all: Mean,
-    /// Over those that were given what the knowledge holds.
+    /// The mean over the tasks that were shown knowledge.
     pub with_knowledge: Option<Mean>,
-    /// Over those that were shown nothing, by lot or because the job uses no knowledge.
+    /// The mean over the tasks that were shown no knowledge, because they are in the control group or the job uses
+    /// none.
     pub without_knowledge: Option<Mean>,
-    /// What the knowledge brought, where enough tasks were shown nothing by lot.
+    /// The gain from knowledge, if the control group is large enough.
     pub gain: Option<Interval>,
-    /// Why there is no gain to tell, where there is none.
+    /// The reason why `gain` is `None`.
     pub gain_unknown: Option<Unknown>,
 }
 
-/// Who says how good it is.
+/// The source of a score.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum By {
-    /// Answers that are known beforehand.
+    /// Agreement with answers that are known in advance.
     Answers,
-    /// What the checks measured: claims that stand, and words of the question in them.
+    /// The checks' measurements, such as the claims that hold up and their word overlap with the question.
     Checks,
 }
 
-/// Why nothing is told of what the knowledge brought.
+/// The reason why the gain from knowledge is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unknown {
     /// The job uses no knowledge.
     NotUsed,
-    /// Every task was given what the knowledge holds.
+    /// Every task was shown knowledge.
     NoControls,
-    /// Too few tasks were shown nothing.
+    /// The control group is too small, or no task was shown knowledge.
     FewControls,
 }
 
-/// A mean score of some tasks.
+/// The mean score of a group of tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Mean {
-    /// How many tasks.
     pub tasks: u64,
-    /// Their mean with its interval.
     #[serde(flatten)]
     pub score: Interval,
 }
 
 impl Score {
-    /// What the sums of a job say.
+    /// Computes the score from a job's sums.
     pub fn of(sums: &JobScore) -> Self {
         let JobScore {
             with,
@@ -99,12 +99,12 @@ impl Score {
         }
     }
 
-    /// The score alone, for a column of a table.
+    /// Formats the overall score for a table column.
     pub fn short(&self) -> String {
         format!("{:.2}", self.all.score.mean)
     }
 
-    /// The score and what the knowledge had to do with it, on lines that begin with a head of nine columns.
+    /// Formats the score and the effect of knowledge as lines with a nine-column label.
     pub fn lines(&self) -> Vec<String> {
         let measure = match self.by {
             By::Answers => "agreement with the known answers, from 0 to 1",
@@ -138,9 +138,9 @@ impl Score {
     }
 }
 
-/// How the scores of a bundle have grown: those of the last jobs that have learned from earlier ones, up to this one and
-/// the oldest first. `earlier` begins with the newest. One score alone is no curve, and a job that has taken over all its work says
-/// nothing new.
+/// Returns a bundle's learning curve: the scores of its recent jobs that used knowledge, oldest first and ending with
+/// `row`. `earlier` must be newest first. Jobs that reused all their work are skipped, and the curve is empty if it
+/// would have only one score.
 pub fn curve<'a>(row: &'a JobRow, earlier: impl Iterator<Item = &'a JobRow>) -> Vec<f64> {
     let has_worked = |job: &JobRow| job.tasks_reused == 0 || job.spent.agents > 0;
     let sums = |job: &'a JobRow| {
@@ -161,12 +161,12 @@ pub fn curve<'a>(row: &'a JobRow, earlier: impl Iterator<Item = &'a JobRow>) -> 
     curve
 }
 
-/// The share of some runs that did well.
+/// Returns the proportion of successful runs, with its Wilson interval.
 pub fn share(well: u64, runs: u64) -> Interval {
     Interval::wilson(well as f64 / runs.max(1) as f64, runs as f64)
 }
 
-/// The score of one task, for a column of a table.
+/// Formats one task's score for a table column.
 pub fn of_task(score: &TaskScore) -> String {
     let number = f64::from(score.score_milli) / 1000.0;
     let mark = if score.arm == Some(Arm::Control) {

@@ -1,4 +1,5 @@
-//! What stands at the end: what came out and where, what it cost, what reuse saved, what was left out, what to do next.
+//! The summary printed when a job stops: its result files, cost, savings from reuse, skipped inputs and the next
+//! command.
 
 use std::path::PathBuf;
 
@@ -24,56 +25,49 @@ use crate::view::score::{By, Score};
 use crate::view::trouble;
 use crate::{ledger, words};
 
-/// Most skipped or unused files that are named to people; the brief names all of them.
+/// The maximum number of skipped or unused files listed in text output. The brief lists all of them.
 const FILES_SHOWN_MAX: usize = 10;
 
-/// The end of a job, as `--json` prints it.
+/// The summary of a stopped job, as `--json` prints it.
 #[derive(Debug, Serialize)]
 pub struct Summary {
-    /// The job.
     pub job_id: JobId,
-    /// Its name.
     pub name: String,
-    /// Where it stands.
     pub status: JobStatus,
-    /// Why, where it did not end well.
+    /// The reason code, if the job did not succeed.
     pub reason: Option<ReasonCode>,
-    /// For people, where it did not end well.
+    /// A human-readable explanation, if the job did not succeed.
     pub detail: Option<String>,
-    /// The program's exit code.
+    /// The process's exit code.
     pub exit: u8,
-    /// Tasks that ended well.
     pub tasks_succeeded: u64,
-    /// Of these, tasks whose work was taken from an earlier job.
+    /// The number of succeeded tasks whose work was reused from an earlier job.
     pub tasks_reused: u64,
-    /// Tasks in all.
     pub tasks: u64,
-    /// What it cost, over all runs of this job.
+    /// The cost of all runs of this job.
     pub spent: Amount,
     /// Breakdown of `spent`.
     pub billing: Billing,
     /// Problems with model calls that did not fail the job.
     pub warnings: Vec<String>,
-    /// Its failed items and failed tool calls, if it has any.
+    /// The failed items and tool calls, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<Box<Trouble>>,
-    /// What reuse saved.
+    /// The cost that reuse saved.
     pub saved: Amount,
-    /// How good the work was found, where anything of it was.
+    /// `None` if no work was scored.
     pub score: Option<Score>,
-    /// The scores of the last jobs on its bundle, up to this one and the oldest first; empty where it is the first.
+    /// The scores of the bundle's recent jobs, oldest first and ending with this one. Empty if this is the first.
     pub curve: Vec<f64>,
-    /// Milliseconds for which it was worked on, over all runs of this job.
+    /// The working time of all runs of this job.
     pub elapsed_ms: u64,
-    /// What came out, where something did.
     pub result: Option<ResultSummary>,
-    /// Files of an earlier result that still stand in the job's folder, where nothing came out.
+    /// Files of an earlier result that remain in the output directory, if this run produced no result.
     pub earlier: Vec<PathBuf>,
-    /// The command that goes on with the job, where one does.
+    /// The command that resumes the job, if resuming would help.
     pub resume: Option<String>,
-    /// What the job asks people, where it waits for that.
     pub questions: Vec<OpenQuestion>,
-    /// Its writes, and its calls that need a person.
+    /// The job's writes, and its calls that need a person.
     pub effects: Effects,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lessons: Option<JobLessons>,
@@ -81,43 +75,41 @@ pub struct Summary {
     pub(crate) lessons_line: Option<String>,
     #[serde(skip)]
     pub(crate) task_labels: trouble::TaskLabels,
-    /// How printed commands are called.
+    /// The invocation to use in suggested commands.
     #[serde(skip)]
     call: Call,
-    /// The command to type next, for people.
+    /// The next command to suggest in text output.
     #[serde(skip)]
     next: String,
 }
 
-/// What came out.
+/// The summary of a job's result.
 #[derive(Debug, Serialize)]
 pub struct ResultSummary {
-    /// Files that were written.
     pub files: Vec<PathBuf>,
-    /// Whether the job has not reached its end.
+    /// Whether the job has not succeeded, so that the result is incomplete.
     pub partial: bool,
-    /// Sections of the brief.
+    /// The number of sections in the brief.
     pub sections: u64,
-    /// Claims of the brief.
+    /// The number of claims in the brief.
     pub claims: u64,
-    /// Quotations that carry them.
+    /// The number of quotations that support the claims.
     pub citations: u64,
-    /// Documents that were read and answered nothing.
+    /// Documents that were read but did not contribute to the answer.
     pub unused: Vec<String>,
-    /// Files that were not read, and why.
+    /// Files that were not read, with the reasons.
     pub skipped: Vec<Skipped>,
-    /// What may be tried where nothing was found; empty where something was.
+    /// Suggestions, present only if nothing was found.
     pub hints: Vec<&'static str>,
-    /// Whether it is a brief, whose claims can be counted.
     #[serde(skip)]
     is_brief: bool,
-    /// The rows, if it is a table.
+    /// The row counts, if the result is a table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rows: Option<RowsSummary>,
 }
 
 impl ResultSummary {
-    /// A result that is no brief.
+    /// Summarizes a result that is not a brief.
     pub fn other(files: Vec<PathBuf>, skipped: Vec<Skipped>, status: JobStatus) -> Self {
         Self {
             skipped,
@@ -126,7 +118,7 @@ impl ResultSummary {
         }
     }
 
-    /// The same with what may be tried, where nothing was found.
+    /// Sets the hints, but only if the result has no claims.
     #[must_use]
     pub fn with_hints(mut self, hints: Vec<&'static str>) -> Self {
         if self.claims == 0 {
@@ -135,7 +127,7 @@ impl ResultSummary {
         self
     }
 
-    /// The counts of a brief.
+    /// Summarizes a brief.
     pub fn new(brief: &Brief, files: Vec<PathBuf>, status: JobStatus) -> Self {
         Self {
             files,
@@ -156,7 +148,7 @@ impl ResultSummary {
     }
 }
 
-/// The word for how a job stands. One that has its result and misses documents in it has not merely stopped on its way.
+/// Returns the label for a job's status. A paused job that has a result with documents missing is labelled `partial`.
 pub const fn standing(status: JobStatus, reason: Option<ReasonCode>) -> &'static str {
     match (status, reason) {
         (JobStatus::Paused, Some(reason)) if reason.ends_partial() => "partial",
@@ -165,7 +157,7 @@ pub const fn standing(status: JobStatus, reason: Option<ReasonCode>) -> &'static
 }
 
 impl Summary {
-    /// The end of a job as its row tells it, with commands that are called like this.
+    /// Builds the summary from a job's row. Suggested commands use the invocation `call`.
     pub fn new((row, call): (&JobRow, &Call), result: Option<ResultSummary>) -> Self {
         let exit = row.code().map_or(0, |code| code.exit);
         let look = if row.status.is_terminal() { "show" } else { "why" };
@@ -201,13 +193,13 @@ impl Summary {
         }
     }
 
-    /// The same with what the job asks people.
+    /// Sets the job's open questions.
     #[must_use]
     pub fn asking(self, questions: Vec<OpenQuestion>) -> Self {
         Self { questions, ..self }
     }
 
-    /// Prints it: one object for a program, some lines for a person.
+    /// Prints the summary, as one JSON object or as lines of text.
     pub fn print(&self, console: &mut Console) -> Result<(), Failure> {
         if console.is_json() {
             return console.object(&serde_json::json!({ "summary": self }));
@@ -316,8 +308,8 @@ impl Summary {
     }
 }
 
-/// How to go on, where that is possible. A job that waits for an answer, for an operator or for a budget over several jobs
-/// would only pause again.
+/// Returns the command that resumes a job, if that would help. A job that waits for an answer, an operator or a budget
+/// shared by several jobs would only pause again.
 pub fn resume_command(row: &JobRow, call: &Call) -> Option<String> {
     let is_held = matches!(
         row.obstacle.as_deref(),
@@ -358,7 +350,7 @@ fn print_result(result: &ResultSummary, console: &mut Console) -> Result<(), Fai
     files("skipped", "not read", &skipped, console)
 }
 
-/// What came out, in words. That no passage was found is all that is known where there is no claim: one may be there.
+/// Describes the result. A brief without claims only means that no passage was found, not that none exists.
 fn found(result: &ResultSummary) -> String {
     if let Some(rows) = &result.rows {
         return rows.outcome();
@@ -388,7 +380,7 @@ fn files(word: &str, meaning: &str, names: &[String], console: &mut Console) -> 
         .try_for_each(|line| console.line(format!("           {line}")))
 }
 
-/// The first names, and how many more there are.
+/// Returns the first names, followed by a count of the rest.
 fn shown(names: &[String]) -> Vec<String> {
     let first = names.iter().take(FILES_SHOWN_MAX);
     let mut shown: Vec<String> = first.map(|name| words::name(name).into_owned()).collect();

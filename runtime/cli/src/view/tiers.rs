@@ -1,4 +1,5 @@
-//! What the models of a list have done in a job, and what their accepted work cost: by role and by tier.
+//! Statistics for the models of a job's escalation lists, by role and tier: their work and its cost per accepted
+//! result.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +10,24 @@ use serde::Serialize;
 
 use crate::{tables, words};
 
-/// What one model has done in one role, as the same tier.
+/// The totals of one model in one role and tier.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct TierSummary {
-    /// The role.
     pub role: String,
-    /// 1 for the model that begins a task, 2 for the one that takes it over, and so on.
+    /// 1 for the model that starts a task, 2 for the one that it escalates to, and so on.
     pub tier: usize,
-    /// The model.
     pub model: ModelName,
-    /// Tasks that it has worked on.
     pub tasks: u64,
-    /// Attempts at them.
     pub attempts: u64,
-    /// Tasks of which its work stands.
+    /// The number of tasks on which its work was accepted.
     pub accepted: u64,
-    /// What the attempts cost, with the reviews of their work.
+    /// The cost of the attempts, including the reviews of their work.
     pub spent: Amount,
-    /// Millionths of a dollar for each accepted result; nothing where there is none.
+    /// `None` if no result was accepted.
     pub usd_micro_per_accepted: Option<u64>,
 }
 
-/// The models that were chosen from a list for a job's tasks, by role and tier.
+/// Sums the work of the models that were chosen from a list for `tasks`, by role and tier.
 pub fn summed(tasks: &[TaskRow]) -> Vec<TierSummary> {
     let mut sums: BTreeMap<(&str, usize, &ModelName), TierSummary> = BTreeMap::new();
     for task in tasks {
@@ -58,7 +55,7 @@ pub fn summed(tasks: &[TaskRow]) -> Vec<TierSummary> {
     sums.into_values().collect()
 }
 
-/// The same as a table for people.
+/// Formats the summaries as a table.
 pub fn table(tiers: &[TierSummary]) -> comfy_table::Table {
     let mut table = tables::table([
         "ROLE",

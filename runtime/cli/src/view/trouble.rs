@@ -1,4 +1,4 @@
-//! The failed items and tool calls of a job, as lines that name their tasks.
+//! Prints a job's failed items and tool calls, with the names of their tasks.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use super::fields::Fields;
 use crate::console::{Console, Failure};
 use crate::words;
 
-/// Maximum length of an assignment beside a task's name.
+/// The maximum length of an assignment next to a task's name.
 pub(super) const ASSIGNMENT_CHARS_MAX: usize = 40;
 
-/// The labels of a job's tasks, other than those of maps.
+/// The labels of a job's tasks, except for the items of `map` nodes.
 pub(crate) type TaskLabels = BTreeMap<TaskId, String>;
 
 /// Returns a node's name, with its role and assignment if it is a subtask.
@@ -29,7 +29,7 @@ pub(super) fn label(node: &PlanNode) -> String {
     }
 }
 
-/// Reads the labels if a job has trouble. Without them, tasks are named by their ids.
+/// Reads the labels if a job has failures. Tasks without a label are shown by their IDs.
 pub(crate) async fn labels(jobs: &dyn JobReads, job_id: JobId, trouble: Option<&Trouble>) -> TaskLabels {
     if trouble.is_none() {
         return TaskLabels::new();

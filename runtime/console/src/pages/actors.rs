@@ -1,4 +1,4 @@
-//! The live supervision tree of each node, and the confirmation of a crash.
+//! The live supervision tree of each node, and the confirmation page for crashing an actor.
 
 use anthill_api::actors::branches;
 use anthill_contracts::fault::UserError;

@@ -1,4 +1,4 @@
-//! The gain against the control group and the added tokens: in total, by kind and over time.
+//! The benefit of knowledge: the gain over the control group and the added tokens, in total, by kind and over time.
 
 use anthill_contracts::knowledge::benefit::{Benefit, GroupComparison, GroupScore, PeriodBenefit};
 use anthill_text::figures::counted;
@@ -8,10 +8,11 @@ use super::chart::{self, Point};
 use crate::visit::Visit;
 use crate::widgets::{message, section, stats, table, time};
 
-/// Most kinds in the table.
+/// Maximum number of kinds in the table.
 const KINDS_MAX: usize = 20;
 
-/// Renders the report. The periods are those of the kind that the page's `scope` names, if it has runs.
+/// Renders the report. If the `scope` query parameter matches a kind that has runs, the periods are limited to that
+/// kind.
 pub(super) fn report(visit: &Visit, benefit: &Benefit) -> Markup {
     let Benefit { total, kinds, .. } = benefit;
     let chosen = kinds

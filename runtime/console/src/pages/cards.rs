@@ -1,6 +1,7 @@
-//! The cards with which a person answers: approvals, effects in doubt, questions, budgets and stuck jobs.
+//! Cards for items that need a person's response: approvals, effects in doubt, questions, budgets and stuck jobs.
 //!
-//! A card that disappears in a live update stays in place, disabled, so that the next one does not move under the pointer.
+//! A card that disappears in a live update stays in place, disabled, so that the next one does not move under the
+//! pointer.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::{Dimension, Millis, Usd};
@@ -22,7 +23,7 @@ fn lacks(permission: &str) -> Markup {
     html! { p.muted { "Answering this requires " (permission) "." } }
 }
 
-/// Renders a call with its exact arguments, and returns these too.
+/// Renders a call with its exact arguments, and also returns the arguments as text.
 fn call(view: &CallView) -> (Markup, String) {
     let CallRow {
         tool,

@@ -1,4 +1,4 @@
-//! Charts of what knowledge achieves, as inline SVG.
+//! Inline SVG charts of the benefit of knowledge.
 #![expect(clippy::cast_precision_loss, reason = "the numbers are only drawn")]
 
 use anthill_api::trend::{ArmTotals, Trend};
@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use crate::widgets::{table, time};
 
-/// The plotting area within the view box of 460 by 170.
+/// The plotting area within the 460 by 170 view box.
 const LEFT: f64 = 62.0;
 const WIDTH: f64 = 386.0;
 const TOP: f64 = 10.0;
@@ -44,7 +44,7 @@ const TOKENS: Measure = Measure {
     write: |value| format!("{value:.0}"),
 };
 
-/// Renders what a success has cost in jobs, if any were scored.
+/// Renders the cost per success in jobs, if any were scored.
 pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
     let is_priced = periods
         .iter()

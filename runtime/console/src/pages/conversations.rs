@@ -1,4 +1,4 @@
-//! Conversations: their list, and one with its messages.
+//! The conversation list, and the page of one conversation.
 
 use std::cmp::Reverse;
 
@@ -17,10 +17,10 @@ use crate::layout::View;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, job_link, loaded, message, stats, table, tenant_field, text, time};
 
-/// The entries that the API returns at once.
+/// Number of entries in one API response.
 const PAGE_ENTRIES: u64 = 64;
 
-/// Returns the calls that wait for approval: those of one job, or else all.
+/// Returns the calls that are waiting for approval, optionally filtered by job.
 async fn waiting_calls(visit: &Visit, job_id: Option<JobId>) -> Result<Vec<CallView>, UserError> {
     let job = job_id.map(|job_id| job_id.to_string()).unwrap_or_default();
     let page: Page<CallView> = visit

@@ -1,4 +1,4 @@
-//! The list of jobs, the confirmation of bulk actions, and the form for a new job.
+//! The job list, the confirmation page for bulk actions, and the form for a new job.
 
 use anthill_api::Page;
 use anthill_contracts::fault::UserError;
@@ -20,10 +20,10 @@ use crate::widgets::{
 };
 use crate::{sessions, upload};
 
-/// Number of jobs that a confirmation lists.
+/// Maximum number of jobs that a confirmation page lists.
 const PREVIEW_JOBS: usize = 50;
 
-/// Returns the start of the day that is this many days after a date, in milliseconds; nothing without a date.
+/// Returns the Unix time in milliseconds of midnight UTC, `days` days after `date`. The result is empty if `date` is.
 fn midnight(date: &str, days: i64) -> Result<String, UserError> {
     if date.is_empty() {
         return Ok(String::new());

@@ -1,4 +1,4 @@
-//! What was learned: the trend, the lessons, the history of one, and its revocation.
+//! The knowledge pages: the trend, the lesson list, and the history and revocation of one lesson.
 
 use anthill_api::Page;
 use anthill_api::trend::Trend;
@@ -17,10 +17,9 @@ use crate::layout::View;
 use crate::visit::Visit;
 use crate::widgets::{badge, job_link, loaded, section, select, short_id, stats, table, tenant_field, time};
 
-/// Maximum number of tasks that a confirmation lists.
+/// Maximum number of tasks that a confirmation page lists.
 const PREVIEW_TASKS: usize = 50;
 
-/// Returns a signal's content as text.
 pub(super) fn wording(body: &SignalBody) -> String {
     match body {
         SignalBody::Text { text } => text.clone(),
@@ -63,7 +62,7 @@ pub(super) async fn list(visit: &Visit) -> View {
 }
 
 fn lessons(visit: &Visit, rows: &[SignalRow]) -> Markup {
-    // What users and their agents have written comes before the strategies, most of which are built in.
+    // List text lessons, which users and their agents wrote, before the strategies, most of which are built in.
     let (lessons, strategies): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.body.text().is_some());
     html! { @for row in lessons.into_iter().chain(strategies) { tr id=(row.signal) {
         td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shortened(&wording(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
@@ -128,7 +127,7 @@ pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<View, UserErro
 
 pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserError> {
     let life = life(visit, signal).await?;
-    // A lesson may be in use in several tenants, so this is not limited to the chosen one.
+    // A lesson may be in use in several tenants, so this query ignores the selected tenant.
     let reach: Reach = visit
         .api
         .of_tenant("")

@@ -1,4 +1,4 @@
-//! The first page: everything that waits for a person.
+//! The home page, "Needs me": everything that is waiting for a person.
 
 use anthill_api::Page;
 use anthill_api::tree::Tree;
@@ -32,7 +32,7 @@ struct Cards {
 }
 
 impl Cards {
-    /// Returns whether another card fits, and remembers if it does not.
+    /// Returns whether another card fits, and sets `has_more` if not.
     fn has_room(&mut self) -> bool {
         self.has_more |= self.shown.len() >= CARDS_MAX;
         !self.has_more
@@ -196,7 +196,7 @@ async fn add_jobs(
                 None
             }
             (Some(ReasonCode::BudgetExhausted(_)), _) | (_, Some(Obstacle::Budget(_))) => Some(&mut *budgets),
-            // An operator has paused it on purpose.
+            // An operator paused the job on purpose.
             (_, Some(Obstacle::Hold(_))) => None,
             (_, Some(Obstacle::Other(why))) if why.contains(Obstacle::DRAFT_MODE) => None,
             _ => (!may_ask).then_some(&mut *stuck),
@@ -206,7 +206,7 @@ async fn add_jobs(
         {
             cards.shown.push(cards::stopped(visit, job, &explain().await));
         }
-        // A job that waits for approval may have a question too. That is checked only while few jobs are open.
+        // A job that is waiting for approval may also have a question. This is checked only while few jobs are open.
         let is_checked =
             job.reason.is_none_or(|reason| reason == ReasonCode::Unanswered) || jobs.len() <= RUNNING_MAX;
         has_more |= may_ask && !is_checked;

@@ -146,7 +146,7 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
     })
 }
 
-/// Renders one version, or its difference from the version that `from` names.
+/// Renders one version, or its diff against the version in the `from` query parameter.
 pub(super) async fn artifact(visit: &Visit, job: &JobRow, digest: &str) -> Markup {
     let from = visit.query.get("from");
     let name = visit.query.get("name");

@@ -15,7 +15,7 @@ use super::{graph, rerun, transcript};
 use crate::visit::Visit;
 use crate::widgets::{cost, empty, is_answerable, loaded, reasons, score, section, stats, table};
 
-/// The width of the timeline in its own units.
+/// The width of the timeline in SVG units.
 const SCALE: u64 = 1000;
 
 pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
@@ -35,7 +35,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
         .iter()
         .flat_map(Plan::iter)
         .any(|node| node.parent().is_some());
-    // The tree of tasks shows the subtasks.
+    // Omit subtasks from the plan, because the task tree shows them.
     let plan = plan.map(|mut plan| {
         plan.nodes.retain(|node| node.parent().is_none());
         plan

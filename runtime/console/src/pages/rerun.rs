@@ -22,7 +22,8 @@ pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -
     {
         return html! {};
     }
-    // The owner's jobs may name local files, which no session may read, and a steered turn has no fork.
+    // The owner's jobs may refer to local files, which no session may read, and a steered conversation turn cannot be
+    // forked.
     let needs_command = job.submitter.as_ref().is_none_or(|name| {
         *name == Caller::owner().name
             || name
@@ -59,7 +60,7 @@ pub(super) async fn forms(visit: &Visit, job: &JobRow, task: Option<&TaskRow>) -
     )
 }
 
-/// Offers the eval's file, or the command that also copies its documents.
+/// Renders a download link for the eval file, or, if the job has documents, the command that also copies them.
 async fn eval(visit: &Visit, job: &JobRow) -> Markup {
     let id = job.job_id;
     let first = visit
@@ -79,7 +80,8 @@ async fn eval(visit: &Visit, job: &JobRow) -> Markup {
     } } }
 }
 
-/// A subtask is redone with its parent, and a turn's reply has been sent.
+/// Whether a task can be redone. This excludes subtasks, which are redone with their parent, and conversation turns,
+/// whose reply has already been sent.
 async fn can_redo(visit: &Visit, job: &JobRow, task: &TaskRow) -> bool {
     let is_agents =
         task.role.is_some() && task.child.is_none() && (task.attempt > 0 || task.reused.is_some());

@@ -8,11 +8,11 @@ use maud::{Markup, html};
 use crate::visit::Visit;
 use crate::widgets::table;
 
-/// The part of the table that the page shows.
+/// Maximum number of rows that are shown.
 const ROWS_MAX: usize = 100;
 const CELL_CHARS_MAX: usize = 200;
 
-/// A longer cell wraps, so that the answers stay in view.
+/// Longer cells wrap, so that the answer columns stay in view.
 const LINE_BYTES_MAX: usize = 30;
 
 /// Returns the first rows and a link to the file, if the job has a table.

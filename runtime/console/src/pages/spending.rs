@@ -16,7 +16,7 @@ use crate::widgets::{empty, loaded, section, select, stats, table, tenant_field}
 
 const DAY_MS: u64 = 86_400_000;
 
-/// A sum of costs, ordered by its price.
+/// A sum of costs, ordered by dollars first.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct CostSum {
     usd_micro: u64,
@@ -31,7 +31,7 @@ impl CostSum {
         }
     }
 
-    /// Returns its percentage of another sum: in dollars, or in tokens if nothing has a price.
+    /// Returns this sum as a percentage of another: in dollars, or in tokens if the other has no dollar cost.
     fn percent_of(self, most: Self) -> f64 {
         if most.usd_micro > 0 {
             100.0 * self.usd_micro as f64 / most.usd_micro as f64
@@ -40,7 +40,7 @@ impl CostSum {
         }
     }
 
-    /// Rounds amounts from a dollar on to cents.
+    /// Returns the dollar amount, rounded to cents if it is at least one dollar.
     const fn usd(self) -> Usd {
         Usd(if self.usd_micro < 1_000_000 {
             self.usd_micro
@@ -131,7 +131,7 @@ fn columns(sums: &BTreeMap<String, CostSum>, since: Timestamp, days: u64) -> Mar
     }
 }
 
-/// Renders the sums from the highest on. Each name links to the page with that filter.
+/// Renders the sums in descending order. Each name links to the page with that filter.
 fn bars(
     visit: &Visit,
     heading: &str,

@@ -1,4 +1,4 @@
-//! The operator's switches: pause, kill, draft and degrade, and the confirmation of each.
+//! The operator's controls (pause, kill, draft and degrade) and their confirmation pages.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::level::Level;
@@ -10,7 +10,7 @@ use crate::site::invalid;
 use crate::visit::Visit;
 use crate::widgets::{select, tenant_field};
 
-/// Renders the forms that lead to the confirmations.
+/// Renders the forms that lead to the confirmation pages.
 pub(super) async fn forms(visit: &Visit) -> Markup {
     let levels = Level::ALL.map(|level| {
         (

@@ -1,4 +1,4 @@
-//! The tree of a job's tasks by who delegated to whom, with the steps of the open task.
+//! The delegation tree of a job's tasks, with the steps of the open task.
 
 use anthill_api::team::{TeamMember, steps_of};
 use anthill_contracts::id::{JobId, TaskId};
@@ -12,7 +12,7 @@ use maud::{Markup, html};
 use crate::site::url;
 use crate::widgets::badge;
 
-/// Number of consecutive tasks of one plan node that are listed, and of those with a failure beyond them.
+/// Maximum number of consecutive tasks of one plan node that are listed. Tasks with a failure may double it.
 const ITEMS_MAX: usize = 8;
 
 /// A job's tasks, one of which may be open.
@@ -30,7 +30,7 @@ impl TaskTree<'_> {
         } }
     }
 
-    /// Renders the members of one depth, each followed by those below it.
+    /// Renders the members at one depth, each followed by its descendants.
     fn level(&self, team: &[TeamMember]) -> Markup {
         let depth = team.first().map_or(0, |first| first.depth);
         let branches: Vec<_> = team.chunk_by(|_, next| next.depth > depth).collect();
@@ -81,7 +81,7 @@ impl TaskTree<'_> {
             .map(|(_, steps)| steps)
     }
 
-    /// Returns the error of a task, or of the first failed call of a tool.
+    /// Returns the error of a failed task, or else the error of a tool call that failed in it.
     fn failure<'b>(&'b self, task: &'b TaskRow) -> Option<&'b str> {
         if task.status == TaskStatus::Failed {
             return task.detail.as_deref();
@@ -100,7 +100,7 @@ fn link_in(job_id: JobId, task: &TaskRow) -> Markup {
     html! { a href={ "jobs/" (job_id) "/tasks/" (task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
 }
 
-/// Renders a task's state. One that has started and is pending again waits for something.
+/// Renders a task's state. A task that has started and is pending again is shown as waiting.
 pub(super) fn state(task: &TaskRow) -> Markup {
     badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
         "waiting"

@@ -19,7 +19,8 @@ use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, job_link, section, short_id, stats, text, time};
 
-/// Maximum number of tasks plus frames of a job whose overview opens a task. Each update of that page reads the whole journal.
+/// Maximum job size (tasks plus frames) at which the overview opens a task. Each update of that page reads the whole
+/// journal.
 const OPENED_JOB_SIZE_MAX: u64 = 1000;
 
 /// Renders the page of a task.
@@ -83,7 +84,7 @@ async fn team(visit: &Visit, job: &JobRow) -> Result<Vec<TeamMember>, UserError>
 
 fn tree(visit: &Visit, job: &JobRow, mut team: Vec<TeamMember>, transcript: &Transcript) -> Markup {
     let task = &transcript.task;
-    // A large job's list has only its first tasks.
+    // The list of a large job has only its first tasks, so this one may be missing.
     if team.iter().all(|member| member.task.task_id != task.task_id) {
         team.push(TeamMember {
             job_id: job.job_id,
@@ -145,7 +146,7 @@ async fn messages(visit: &Visit, job: &JobRow, transcript: &Transcript) -> Marku
     }
 }
 
-/// Renders a part. Only roles and models write Markdown: the text of users and tools is shown as it is.
+/// Renders a message part. Only roles and models write Markdown, so text from users and tools is shown verbatim.
 fn part(part: &TranscriptPart, is_raw: bool) -> Markup {
     let is_context = part.name == "system" || part.name == "assistant";
     let is_rendered = !is_raw && (is_context || part.name.starts_with("response"));

@@ -83,7 +83,7 @@ impl Splice {
         }
     }
 
-    /// Applies it, unless it does not fit the text.
+    /// Applies the splice. Does nothing if its range is not valid in `text`.
     pub fn apply(&self, text: &mut String) {
         let range = self.at..self.at.saturating_add(self.removed);
         if text.get(range.clone()).is_some() {
@@ -123,12 +123,12 @@ pub struct Review {
 }
 
 impl Review {
-    /// Returns the artifact id of the review in which a fork's task gets the objections to its parent's work.
+    /// Returns the artifact id of the review through which a fork's task inherits the objections to its parent's work.
     pub fn inherited_id(task_id: TaskId) -> ArtifactId {
         ArtifactId::derive(task_id, "inherited objections")
     }
 
-    /// Whether a person has called the work wrong.
+    /// Whether a person has invalidated the work.
     pub fn is_by_person(&self) -> bool {
         let mut violations = self.violations.iter();
         violations.any(|violation| violation.reason == ReasonCode::Invalidated)
@@ -139,7 +139,7 @@ impl Review {
         self.violations.is_empty()
     }
 
-    /// The first flaws, for people.
+    /// Returns a human-readable summary of the first few violations.
     pub fn summary(&self) -> String {
         const SHOWN: usize = 3;
         let shown = self.violations.iter().take(SHOWN);
@@ -162,10 +162,10 @@ pub struct Violation {
     pub detail: String,
 }
 
-/// The body of an artifact: JSON for people and programs, the same bytes for the same value.
+/// Serializes an artifact's body as pretty-printed JSON. Equal values yield equal bytes.
 ///
 /// # Panics
-/// Where the value is none that JSON can hold, such as a map whose keys are no strings.
+/// Panics if the value cannot be represented as JSON, such as a map with non-string keys.
 pub fn body_of<T: Serialize>(value: &T) -> Vec<u8> {
     let mut body =
         serde_json::to_vec_pretty(value).expect("artifact bodies hold no map with keys that are no strings");

@@ -1,8 +1,8 @@
-//! What work costs, in eight dimensions, and the limits on it.
+//! Budget types: usage and limits in eight dimensions.
 //!
-//! [`Amount`] is a vector of counts; [`Limits`] bounds some of them. The arithmetic is saturating: an overflow of a
-//! `u64` of tokens is a defect elsewhere, and must not turn into a free lunch here. The verdicts (reserve, settle,
-//! release) live in the crate `anthill-policy`.
+//! [`Amount`] is a vector of counts, and [`Limits`] caps some of them. Arithmetic saturates: a `u64` overflow is a bug
+//! elsewhere, and must not wrap around and reset the usage. Reserving, settling and releasing are implemented in
+//! `anthill-policy`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -34,7 +34,7 @@ pub enum Dimension {
 }
 
 impl Dimension {
-    /// Every dimension, in the order in which they are shown.
+    /// All dimensions, in display order.
     pub const ALL: [Self; 8] = [
         Self::TokensIn,
         Self::TokensOut,
@@ -46,7 +46,7 @@ impl Dimension {
         Self::Agents,
     ];
 
-    /// The word used in specs, reason codes and metrics.
+    /// Returns the name used in specs, reason codes and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::TokensIn => "tokens_in",
@@ -60,7 +60,7 @@ impl Dimension {
         }
     }
 
-    /// A count in this dimension, for people.
+    /// Formats a count in this dimension for display, with its unit.
     pub fn in_words(self, count: u64) -> String {
         match self {
             Self::Usd => Usd(count).to_string(),
@@ -110,7 +110,7 @@ pub struct Amount {
 }
 
 impl Amount {
-    /// Returns the amount that has a function's value in each dimension.
+    /// Builds an amount by calling `value` for each dimension.
     pub fn from_fn(value: impl Fn(Dimension) -> u64) -> Self {
         Self {
             tokens_in: value(Dimension::TokensIn),
@@ -124,7 +124,7 @@ impl Amount {
         }
     }
 
-    /// Nothing at all.
+    /// Zero in every dimension.
     pub const ZERO: Self = Self {
         tokens_in: 0,
         tokens_out: 0,
@@ -136,7 +136,7 @@ impl Amount {
         search_steps: 0,
     };
 
-    /// The count in one dimension.
+    /// Returns the count in one dimension.
     pub const fn get(&self, dimension: Dimension) -> u64 {
         match dimension {
             Dimension::TokensIn => self.tokens_in,
@@ -150,7 +150,7 @@ impl Amount {
         }
     }
 
-    /// Adds in every dimension.
+    /// Adds `other` in every dimension, saturating on overflow.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {
@@ -165,7 +165,7 @@ impl Amount {
         }
     }
 
-    /// Subtracts in every dimension, never below zero.
+    /// Subtracts `other` in every dimension, saturating at zero.
     #[must_use]
     pub const fn minus(self, other: Self) -> Self {
         Self {
@@ -180,7 +180,7 @@ impl Amount {
         }
     }
 
-    /// What models are paid for: its tokens and its money, and nothing else.
+    /// Returns only the tokens and the cost, with all other dimensions set to zero.
     #[must_use]
     pub const fn of_models(self) -> Self {
         Self {
@@ -191,8 +191,8 @@ impl Amount {
         }
     }
 
-    /// Lowers the output tokens and the cost of a model call towards `floor`, until they fit what is `left`. Returns `floor` if
-    /// even that does not fit.
+    /// Lowers a model call's output tokens and cost towards `floor` until they fit the remaining budget, given by
+    /// `left`. Returns `floor` if even that does not fit.
     ///
     /// The cost is interpolated and rounded up, so it remains an upper bound for the lowered output limit.
     #[must_use]
@@ -206,7 +206,7 @@ impl Amount {
         let tokens = u128::from(span.tokens_out);
         let dollars = u128::from(span.usd_micro);
         let affordable = (u128::from(room(Dimension::Usd)) * tokens).checked_div(dollars);
-        // Rounded down to hundreds, to give a limit that people can read.
+        // Round down to a multiple of 100 to keep the limit readable.
         let affordable = affordable
             .filter(|more| *more < tokens)
             .map(|more| more - more % 100);
@@ -250,7 +250,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The bound in one dimension, in the unit of [`Amount`].
+    /// Returns the limit in one dimension, in the units of [`Amount`].
     pub fn get(&self, dimension: Dimension) -> Option<u64> {
         match dimension {
             Dimension::TokensIn => self.tokens_in,
@@ -264,7 +264,7 @@ impl Limits {
         }
     }
 
-    /// Returns the limits that a function gives for each dimension.
+    /// Builds limits by calling `limit` for each dimension.
     pub fn from_fn(limit: impl Fn(Dimension) -> Option<u64>) -> Self {
         Self {
             tokens_in: limit(Dimension::TokensIn),
@@ -278,7 +278,7 @@ impl Limits {
         }
     }
 
-    /// The first dimension in which `amount` is above its bound.
+    /// Returns the first dimension in which `amount` exceeds its limit.
     pub fn exceeded_by(&self, amount: &Amount) -> Option<Dimension> {
         Dimension::ALL.into_iter().find(|dimension| {
             self.get(*dimension)
@@ -287,12 +287,15 @@ impl Limits {
     }
 }
 
-/// Money in millionths of a US dollar; people write dollars (`0.5`), the journal holds the integer.
+/// An amount of money in millionths of a US dollar.
+///
+/// Human-readable formats serialize it as dollars (`0.5`); the journal stores the integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Usd(pub u64);
 
 impl Usd {
-    /// The nearest micro-dollars of a count of dollars; `None` if negative, not finite or above a billion.
+    /// Converts dollars, rounding to the nearest millionth. Returns `None` if the value is negative, not finite or
+    /// above one billion.
     pub fn from_dollars(dollars: f64) -> Option<Self> {
         if !(0.0..=1e9).contains(&dollars) {
             return None;
@@ -346,12 +349,14 @@ impl JsonSchema for Usd {
     }
 }
 
-/// A length of time in milliseconds; people write `"90s"` or `"1h 30m"`, the journal holds the integer.
+/// A duration in milliseconds.
+///
+/// Human-readable formats serialize it as `"90s"` or `"1h 30m"`; the journal stores the integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Millis(pub u64);
 
 impl Millis {
-    /// The same length as the standard library's type.
+    /// Converts to a standard `Duration`.
     pub const fn duration(self) -> Duration {
         Duration::from_millis(self.0)
     }

@@ -1,8 +1,8 @@
-//! Bundles: what the agents of a job are, as data.
+//! Bundles: the definitions of a job's roles, tools, plans and contracts.
 //!
-//! A bundle names roles: who works on a node of a plan, with which words, tools and checks, and what must come out. It is
-//! addressed by its content, and its body is kept with the job, so that a resumed job goes on with what it began with.
-//! How people write one, as a folder of files, is known to the `bundle` crate alone.
+//! A role specifies what runs a plan node, with which prompts, tools and checks, and what it must output. A bundle is
+//! content-addressed and stored with the job, so a resumed job uses the bundle that it started with. Only the `bundle`
+//! crate knows the directory format in which bundles are written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,63 +23,63 @@ use crate::ports::model::ModelSettings;
 use crate::ports::program::Program;
 use crate::ports::tool::OwnTool;
 
-/// The wildcard in [`RoleSpec::tools`]. It does not cover `claim` or tools that write: a role must name those.
+/// The wildcard in [`RoleSpec::tools`]. It excludes `claim` and tools that write, which a role must list by name.
 pub const EVERY_TOOL: &str = "*";
 
-/// The tool with which a task claims work, so that no other task of its job does it too. A role has it only where it names it: what
-/// comes of a job with claims depends on which task is first.
+/// The tool with which a task claims work, so that no other task of the job duplicates it. A role must list it by name,
+/// because claims make a job's result depend on the order of its tasks.
 pub const CLAIM_TOOL: &str = "claim";
 
-/// The contract of an output that is plain text.
+/// The contract for plain-text output.
 pub const TEXT: &str = "text";
 
-/// The contract of an output that is any JSON value.
+/// The contract that accepts any JSON value.
 pub const JSON: &str = "json";
 
-/// The contract that the `params` of a job are held to, where the bundle has one of this name.
+/// The name of the optional contract that validates a job's `params`.
 pub const PARAMS: &str = "params";
 
-/// Default depth of subtasks, for a role that already works above the new one.
+/// Default maximum depth of subtasks for recursive delegation, in which an ancestor of the new subtask has the same
+/// role.
 pub const DEPTH_USUAL: u32 = 2;
 
 /// Maximum depth of subtasks.
 pub const DEPTH_MAX: u32 = 8;
 
-/// The roles of a job and all that they need.
+/// A set of roles, with the contracts, tools, plans and files that they need.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Bundle {
-    /// Its name.
     pub name: String,
-    /// Its version, for people.
+    /// A human-readable version label.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// What it is for, in a sentence.
+    /// A one-sentence description of the bundle's purpose.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// The roles by their names.
+    /// Roles by name.
     pub roles: BTreeMap<String, Arc<RoleSpec>>,
-    /// JSON Schemas of answers and outputs by their names.
+    /// JSON Schemas for model answers and outputs, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub contracts: BTreeMap<String, Arc<Value>>,
-    /// Tools that it brings, by their names.
+    /// Tools that the bundle defines, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tools: BTreeMap<String, Arc<OwnTool>>,
-    /// Plans that a job can ask for by their names.
+    /// Plans that a job can select, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub plans: BTreeMap<String, Plan>,
-    /// The plan of a job that asks for none.
+    /// The default plan, used if a job selects none.
     #[serde(default)]
     pub usual_plan: UsualPlan,
-    /// What is known from the start of the tasks of its roles.
+    /// Initial lessons for the tasks of the bundle's roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prior: Vec<Prior>,
-    /// The files that its programs need: their paths in its folder, and the addresses of what they hold.
+    /// Content addresses of the files that the bundle's programs need, by path within the bundle directory.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, Digest>,
-    /// The text of its `policy.toml`: rules that tighten the operator's.
+    /// The contents of the bundle's `policy.toml`, whose rules tighten the operator's policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// The limits and permissions of the tool `bash`, if they are not the defaults.
+    /// Limits and permissions for the `bash` tool, or `None` for the defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bash: Option<Program>,
 }
@@ -107,7 +107,7 @@ pub struct UsualPlan {
 }
 
 impl Bundle {
-    /// The name of the plan that suits this number of documents.
+    /// Returns the name of the default plan for this number of documents.
     pub fn usual_plan(&self, documents: usize) -> &str {
         if documents > 1 {
             &self.usual_plan.many
@@ -116,12 +116,15 @@ impl Bundle {
         }
     }
 
-    /// The ways of working that a strategy of its roles lists; nothing where it is none of the bundle's contracts.
+    /// Returns the values in a strategy's `enum`, or `None` if the bundle has no such contract with an `enum`.
     pub fn ways(&self, strategy: &str) -> Option<&Vec<Value>> {
         self.contracts.get(strategy)?.get("enum")?.as_array()
     }
 
-    /// The name under which the knowledge keeps a strategy: that of another bundle may list other ways under the same name.
+    /// Returns the schema name under which the knowledge base stores a strategy.
+    ///
+    /// A strategy defined by this bundle is prefixed with the bundle's name, because another bundle may list different
+    /// values under the same name.
     pub fn schema_of(&self, strategy: &str) -> String {
         match self.ways(strategy) {
             Some(_) => format!("{}-{strategy}", self.name),
@@ -129,7 +132,8 @@ impl Bundle {
         }
     }
 
-    /// Whether another plan has this one as a part, or it is that of a role in a team that another leads. It may not make sense alone.
+    /// Whether the plan is used as a subplan, or is the plan of a team member other than the team's lead. Such a plan
+    /// may not make sense on its own.
     pub fn is_part(&self, plan: &str) -> bool {
         let mut nodes = self.plans.values().flat_map(Plan::iter);
         let usual = self.usual_plan.one.as_str();
@@ -140,7 +144,7 @@ impl Bundle {
                 && self.lead() == Some(usual)
     }
 
-    /// Adds a tool, with the role in which `tool` nodes call it. `output` is the contract of its result.
+    /// Adds a tool, and the role through which `tool` nodes call it. `output` is the contract for the tool's result.
     pub fn add_tool(&mut self, name: &str, tool: OwnTool, output: &str) {
         let role = RoleSpec {
             description: tool.description.clone(),
@@ -153,7 +157,7 @@ impl Bundle {
         self.tools.insert(name.to_owned(), Arc::new(tool));
     }
 
-    /// Whether a role has a tool that only a job with a workspace offers.
+    /// Whether `role` uses a tool that is only available in a job with a workspace.
     pub fn needs_workspace(&self, role: &RoleSpec) -> bool {
         role.tools
             .iter()
@@ -172,7 +176,7 @@ impl Bundle {
         }
     }
 
-    /// Returns the lead of a team: the only role that delegates to others, and to which no other delegates.
+    /// Returns the team's lead: the only role that delegates to others and that no other role delegates to.
     pub fn lead(&self) -> Option<&str> {
         let names = || self.roles.keys().map(String::as_str);
         let others = |name| {
@@ -185,7 +189,7 @@ impl Bundle {
         leads.next().filter(|_| leads.next().is_none())
     }
 
-    /// Returns these roles and all that their subtasks may have.
+    /// Returns `roles` and all roles that they may delegate to, transitively.
     pub fn with_delegates<'a>(&'a self, roles: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
         let mut found = BTreeSet::new();
         let mut open = Vec::from_iter(roles);
@@ -197,7 +201,6 @@ impl Bundle {
         found
     }
 
-    /// The role with this name.
     pub fn role(&self, name: &str) -> Option<&Arc<RoleSpec>> {
         self.roles.get(name)
     }
@@ -220,7 +223,7 @@ pub enum BundleRef {
 }
 
 impl BundleRef {
-    /// The name of a bundle that is kept; a folder has none before it is read.
+    /// Returns the name of a stored bundle, or `None` for a directory, whose name is unknown until it is read.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Folder(_) => None,
@@ -250,88 +253,87 @@ impl From<BundleRef> for String {
     }
 }
 
-/// Who works on a node of a plan.
+/// The definition of a role: its prompts or program, input, output, tools and checks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct RoleSpec {
-    /// What it does, in a sentence; a model that writes plans reads it.
+    /// A one-sentence description of the role, shown to the model that writes plans.
     pub description: String,
-    /// Who does the work.
+    /// The runner that does the role's work, such as a model or a program.
     #[serde(default)]
     pub run: Run,
-    /// The models that can do it, small to large; see [`JobSpec::models_of`](crate::job::spec::JobSpec::models_of).
+    /// The models for this role, smallest to largest. See [`JobSpec::models_of`](crate::job::spec::JobSpec::models_of).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub models: Vec<ModelName>,
-    /// Settings of its model requests; they take precedence over the job's.
+    /// Model request settings, which override the job's.
     #[serde(default, skip_serializing_if = "ModelSettings::is_empty")]
     pub settings: ModelSettings,
-    /// Template of the standing instructions.
+    /// Template for the system prompt.
     #[serde(default)]
     pub system: String,
-    /// Whether the instructions are no template, but stand as they are.
+    /// Whether `system` is literal text instead of a template.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verbatim: bool,
-    /// Template of the first turn; without one everything that the task is about is listed.
+    /// Template for the first user message. If `None`, the message lists all of the task's inputs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// The tools that it may call, by name, or [`EVERY_TOOL`].
+    /// Names of the tools that the role may call, or [`EVERY_TOOL`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tools: Vec<String>,
-    /// What it works on.
     #[serde(default)]
     pub input: RoleInput,
-    /// Contracts of the outputs that it can work on; empty means any.
+    /// Contracts of the outputs that the role accepts as input. If empty, it accepts any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub takes: Vec<String>,
-    /// The contract of what it makes: one of the bundle's, [`TEXT`] or [`JSON`].
+    /// The contract for the role's output: one defined by the bundle, [`TEXT`] or [`JSON`].
     pub output: String,
-    /// The contract of what its model answers, where a composer makes the output of it; else the output's.
+    /// The contract for the model's answer, if a composer builds the output from it. Defaults to `output`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer: Option<String>,
-    /// The registered composer that makes the output of the answer; without one the answer is the output.
+    /// The registered composer that builds the output from the answer. If `None`, the answer is the output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compose: Option<String>,
-    /// What its work is held to, in this order, behind the contract itself.
+    /// Checks that the work must pass, run in order after contract validation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<CheckSpec>,
-    /// How often its work may be mended that was refused; the job's `review.rounds` where it is left out.
+    /// Maximum number of revisions after the work is rejected. Defaults to the job's `review.rounds`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rounds: Option<u32>,
-    /// Whether a plan must have its work checked once more before the job ends.
+    /// Whether a plan must check the role's work again before the job ends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub verified: bool,
-    /// Template of the kind of task under which the knowledge keeps what was learned.
+    /// Template for the scope (the kind of task) under which learned signals are stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
-    /// Ways of working that are tried, and learned from what the checks say: contracts whose `enum` lists the values,
-    /// or schemas of actions that its composer follows.
+    /// Strategies to try and to learn from check results. Each names a contract whose `enum` lists the values, or an
+    /// action schema that the role's composer follows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strategies: Vec<String>,
-    /// Whether its work is a [change](crate::job::artifact::Change) to what another role has made.
+    /// Whether the role's output is a [change](crate::job::artifact::Change) to another role's artifact.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub proposes: bool,
-    /// Its capability card, beyond `description` and `tools`.
+    /// The role's capability card, which supplements `description` and `tools`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub card: Option<Card>,
-    /// The roles that it may delegate to; only itself if empty.
+    /// The roles that this role may delegate to. If empty, it may delegate only to itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub delegates: Vec<String>,
-    /// Maximum depth of the subtasks below its task.
+    /// Maximum depth of subtasks below this role's task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub depth_max: Option<u32>,
-    /// Tokens of turns after which its model summarizes the conversation.
+    /// Conversation length, in tokens, after which the model summarizes the conversation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compact_tokens: Option<u32>,
-    /// Whether its subtasks and map items run as child jobs.
+    /// Whether subtasks and map items of this role run as child jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spread: bool,
-    /// How often a failed subtask of this role starts over.
+    /// Maximum number of restarts of a failed subtask of this role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u32>,
     /// Whether a failed subtask of this role fails the task that delegated it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub required: bool,
-    /// The columns of a table that its prompt names.
+    /// The table columns that the role's prompt refers to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
 }
@@ -341,13 +343,14 @@ pub fn contract_of_fields(role: &str) -> String {
     format!("{role:.56}-fields")
 }
 
-/// The name of the role in which a `tool` node calls a tool of its bundle. No file can have it.
+/// Returns the name of the role through which `tool` nodes call a bundle's tool. It cannot collide with a role defined
+/// in a file.
 pub fn role_of_tool(tool: &str) -> String {
     format!("tool:{tool}")
 }
 
 impl RoleSpec {
-    /// Whether it can change artifacts other than its own.
+    /// Whether the role can change artifacts other than its own.
     pub fn changes_artifacts(&self) -> bool {
         self.proposes
             || self
@@ -356,13 +359,13 @@ impl RoleSpec {
                 .any(|tool| ARTIFACT_CHANGES.contains(&tool.as_str()))
     }
 
-    /// Whether it stands for one call of a tool, and does no work of its own.
+    /// Whether the role only wraps a single tool call.
     pub const fn is_of_tool(&self) -> bool {
         matches!(self.run, Run::Tool(_))
     }
 
-    /// The kind under which all its tasks are kept, whatever they are about; nothing where its template does not begin
-    /// with one.
+    /// Returns the common scope of all the role's tasks: the literal prefix of the `scope` template, or `work/NAME`
+    /// without a template. Returns `None` if the template does not start with a valid scope.
     pub fn kind_of_tasks(&self, name: &str) -> Option<ScopePath> {
         match &self.scope {
             None => format!("work/{name}").parse().ok(),
@@ -373,14 +376,14 @@ impl RoleSpec {
         }
     }
 
-    /// Whether a program or a native check verifies its work.
+    /// Whether a program or a native check verifies the role's work.
     pub fn has_verifier(&self) -> bool {
         self.checks
             .iter()
             .any(|check| !matches!(check, CheckSpec::Opinion(_)))
     }
 
-    /// The role whose opinion on the work is asked for.
+    /// Returns the critic role that reviews this role's work, if any.
     pub fn critic(&self) -> Option<&str> {
         self.checks.iter().find_map(|check| match check {
             CheckSpec::Opinion(critic) => Some(critic.as_str()),
@@ -389,21 +392,19 @@ impl RoleSpec {
     }
 }
 
-/// Who does the work of a role.
+/// The runner that does a role's work.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Run {
-    /// A model.
     #[default]
     Model,
-    /// A part of the program, registered under this name.
+    /// Native Rust code, registered under this name.
     Native(String),
-    /// A program of its own, which speaks the [protocol](crate::job::protocol).
+    /// An external program that speaks the [protocol](crate::job::protocol).
     Program(Program),
-    /// One call of a tool, whose result is the work. Nodes of the kind `tool` have such a role, which [`role_of_tool`]
-    /// names.
+    /// A single tool call, whose result is the output. `tool` nodes use such a role, named by [`role_of_tool`].
     Tool(String),
-    /// A process elsewhere, which leases the task from a daemon and speaks the same protocol as a program.
+    /// An SDK worker: a separate process that leases the task from a daemon and speaks the same protocol as a program.
     Worker(WorkerRun),
 }
 
@@ -443,7 +444,7 @@ pub enum RoleInput {
 }
 
 impl RoleInput {
-    /// A few words for messages.
+    /// Returns a short description for use in messages.
     pub const fn words(self) -> &'static str {
         match self {
             Self::None => "the goal alone",
@@ -454,15 +455,15 @@ impl RoleInput {
     }
 }
 
-/// What the work of a role is held to.
+/// A check that a role's work must pass.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckSpec {
-    /// A part of the program, registered under this name.
+    /// Native Rust code, registered under this name.
     Native(String),
-    /// The opinion of a model in this role, which may only reject; asked where the job wants opinions.
+    /// A review by a model in this role, which can only reject work. It runs only if the job enables model reviews.
     Opinion(String),
-    /// A program that reads the work as JSON: exit code 0 accepts it, 1 rejects it with violations on the output, and
-    /// anything else is the check's own failure.
+    /// A program that reads the work as JSON. Exit code 0 accepts the work, 1 rejects it with the violations printed as
+    /// output, and any other code means that the check itself failed.
     Program(Program),
 }

@@ -1,7 +1,7 @@
-//! The effect ledger's vocabulary: what policy decided about a tool call, who approved it, and what came of it.
+//! Effect ledger types: policy decisions, approvals and outcomes of tool calls.
 //!
-//! The ledger holds every write, and every other call that a rule applied to. Arguments, reasons and results are blobs, so that a
-//! call that waits for a person takes little memory.
+//! The ledger records every write, and every other call that a rule applied to. Arguments, reasons and results are
+//! stored as blobs, so a call that waits for a person uses little memory.
 
 use std::fmt;
 use std::sync::Arc;
@@ -34,12 +34,13 @@ pub fn arguments_blob(arguments: &Value) -> Blob {
     Blob::new(canonical_json(arguments).into_bytes())
 }
 
-/// Returns a digest of arguments in which equal numbers, such as `50` and `50.0`, are the same.
+/// Returns a digest of `arguments` that treats equal numbers, such as `50` and `50.0`, as identical.
 pub fn normalized_digest(arguments: &Value) -> Digest {
     arguments_blob(&normalized(arguments)).digest()
 }
 
-/// Returns the identity of a write that happens only once for each value of these arguments. `7` and `"7"` are one value.
+/// Returns the deduplication key of a write that must happen only once per value of the arguments in `names`. `7` and
+/// `"7"` count as the same value.
 pub fn once_digest(tool: &str, names: &[String], arguments: &Value) -> Digest {
     let values = names.iter().map(|name| match normalized(&arguments[name]) {
         Value::String(text) => text,
@@ -56,7 +57,8 @@ fn normalized(value: &Value) -> Value {
             .iter()
             .map(|(name, field)| (name, normalized(field)))
             .collect(),
-        // A float is displayed as its shortest decimal, without an exponent or a fraction of zero. Adding zero drops the sign of -0.
+        // `to_string` gives the shortest decimal, without an exponent or a trailing `.0`. Adding zero drops the sign of
+        // -0.
         Value::Number(number) if number.is_f64() => {
             let decimal = (number.as_f64().unwrap_or_default() + 0.0).to_string();
             let whole = decimal.parse::<i64>().map(Value::from);
@@ -68,7 +70,7 @@ fn normalized(value: &Value) -> Value {
     }
 }
 
-/// Returns the problem with arguments that are nested beyond [`ARGUMENTS_DEPTH_MAX`].
+/// Returns an error message if `arguments` is nested deeper than [`ARGUMENTS_DEPTH_MAX`].
 pub fn excessive_nesting(arguments: &Value) -> Option<String> {
     fn depth(value: &Value) -> usize {
         let inner = match value {
@@ -95,7 +97,7 @@ pub enum Decision {
 }
 
 impl Decision {
-    /// The word used in tables and metrics.
+    /// Returns the name used in tables and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Allow => "allow",
@@ -136,7 +138,6 @@ pub enum CallState {
 }
 
 impl CallState {
-    /// Every state.
     pub const ALL: [Self; 12] = [
         Self::Waiting,
         Self::Allowed,
@@ -152,7 +153,7 @@ impl CallState {
         Self::Compensated,
     ];
 
-    /// The word used in tables and metrics.
+    /// Returns the name used in tables and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Waiting => "waiting",
@@ -185,7 +186,7 @@ impl fmt::Display for CallState {
 /// A policy decision on one call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CallDecision {
-    /// The call, which is also its idempotency key.
+    /// The call's id, which is also its idempotency key.
     pub call_id: ToolCallId,
     /// Sequence number of its step within the task.
     pub seq: u32,
@@ -203,7 +204,7 @@ pub struct CallDecision {
     pub rule: Option<String>,
     /// The rule's message, or why the call is denied.
     pub message: String,
-    /// The approval that is required, if the decision is `ask` and the job is no draft.
+    /// The required approval, if the decision is `ask` and the job is not a draft.
     pub approval: Option<ApprovalTerms>,
     /// The call that this one compensates, if any.
     pub undoes: Option<ToolCallId>,
@@ -233,7 +234,7 @@ pub struct ApprovalTerms {
 pub struct Approval {
     /// Hash of the call, the tool's version, the exact arguments and the deciding rule. An edit changes it.
     pub approval_id: ApprovalId,
-    /// Its terms.
+    /// The terms of the approval.
     pub terms: ApprovalTerms,
     /// The callers who approved these arguments.
     pub approved_by: Vec<String>,
@@ -257,7 +258,7 @@ pub enum Verdict {
 pub enum Finding {
     /// It took effect.
     Done,
-    /// It had no effect; the agent is told that the call failed.
+    /// It had no effect; the call is reported to the agent as failed.
     Failed,
     /// It had no effect; the call is sent again.
     Retry,
@@ -267,17 +268,17 @@ pub enum Finding {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Resolution {
-    /// What happened.
+    /// The actual outcome of the call.
     pub finding: Finding,
     /// For `done`: the tool's result, as the agent will read it.
     #[serde(default)]
     pub result: Option<String>,
-    /// How this was established; at most 2 000 characters.
+    /// The evidence for the finding; at most 2 000 characters.
     #[serde(default)]
     pub because: String,
 }
 
-/// The end that a job records once its effects are compensated.
+/// The final outcome that a job records once its effects are compensated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeferredEnd {
     /// The final status.
@@ -290,7 +291,7 @@ pub struct DeferredEnd {
     pub output: Option<Digest>,
 }
 
-/// Numbers of a job's ledger entries in the states that people look for.
+/// Counts of a job's ledger entries in the most relevant states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CallCounts {
     /// Calls waiting for approval.

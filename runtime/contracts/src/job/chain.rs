@@ -1,8 +1,9 @@
-//! Lists of texts, stored as chains of blobs that each name their predecessor.
+//! Lists of texts, stored as chains of blobs in which each blob refers to its predecessor.
 //!
-//! Lists that begin alike share their first links, so the plain calls of one conversation store it once although each is a job of
-//! its own. A writer always brings all links, and so needs no lookup and cannot race with a collection. A flat list of digests in
-//! each request would still grow with the square of the calls.
+//! Lists with a common prefix share their first links, so the model endpoint calls of one conversation store its
+//! history once, although each call is a separate job. A writer always supplies all links, so it needs no lookup and
+//! cannot race with garbage collection. A flat list of digests per request is not used, because storage would still
+//! grow quadratically with the number of calls.
 
 use std::borrow::Cow;
 
@@ -11,21 +12,21 @@ use serde::{Deserialize, Serialize};
 use crate::digest::{Blob, Digest};
 use crate::id::TenantId;
 
-/// The size of the texts at which a link ends.
+/// A link ends as soon as its texts reach this total size.
 const LINK_BYTES_MIN: usize = 4096;
 
 /// One blob of a chain.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Link<'a> {
-    /// The link before it.
+    /// Digest of the previous link.
     pub after: Option<Digest>,
-    /// Keeps the chains of tenants apart.
+    /// Prevents tenants from sharing links.
     pub tenant: Cow<'a, TenantId>,
-    /// Its texts.
     pub texts: Cow<'a, [String]>,
 }
 
-/// Returns the links of a list, first to last, and the last texts, which are too few for another link.
+/// Splits `texts` into links, first to last. Also returns the remaining texts, which are too short to fill another
+/// link.
 pub fn links_of<'a>(
     tenant: &TenantId,
     mut texts: &'a [String],
@@ -50,7 +51,9 @@ pub fn links_of<'a>(
     }
 }
 
-/// Returns the predecessor of a link. Only a blob that a step names as a link may be passed: a user can write one that looks the same.
+/// Returns the digest of a link's predecessor.
+///
+/// Only pass a blob that a step references as a link, because a user can write a blob with the same format.
 pub fn predecessor(link: &Blob) -> Option<Digest> {
     #[derive(Deserialize)]
     struct After {

@@ -1,7 +1,8 @@
-//! Child jobs: tasks that run under a lead and in a journal of their own, on any node.
+//! Child jobs: tasks that run under their own lead and journal, on any node.
 //!
-//! A child calls models, reads and delegates. Every call that needs one order across the tree, such as a write or a lock, goes to its
-//! parent, where a relay task makes it. So the tree has one effect ledger, and a child that has lost its parent changes nothing.
+//! A child calls models, reads and delegates by itself. Calls that need a total order across the job tree, such as
+//! writes and locks, are forwarded to the parent, which makes them in a relay task. The tree therefore has one effect
+//! ledger, and an orphaned child cannot cause effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,29 +22,30 @@ use crate::ports::tool::EffectClass;
 pub struct ParentTask {
     /// The parent job.
     pub job_id: JobId,
-    /// The task in it.
+    /// The task in the parent job.
     pub task_id: TaskId,
-    /// The roles above that task, the nearest first.
+    /// The roles of that task's ancestors, nearest first.
     pub above: Vec<String>,
 }
 
 /// A child job as its parent has recorded it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Child {
-    /// The job.
+    /// The child job's id.
     pub job_id: JobId,
-    /// Its state.
+    /// The child's state.
     pub phase: ChildPhase,
-    /// The last frame of its latest run that has ended.
+    /// Sequence number of the last frame of the child's latest finished run.
     pub seq: u64,
-    /// The name of the node of its latest run.
+    /// Name of the node that hosted the child's latest run.
     pub node: String,
-    /// Its usage, as far as the parent has charged it.
+    /// The usage that the parent has charged so far.
     pub usage: ChildUsage,
 }
 
 impl Child {
-    /// Returns the ids under which the parent's ledger holds its grant. They are no task's, so only the end of a run releases it.
+    /// Returns the ids under which the parent's budget ledger reserves the child's grant. They belong to no task, so
+    /// only the end of a run releases the reservation.
     pub fn reservation(&self) -> (TaskId, StepId) {
         let holder = TaskId::from_bytes(*self.job_id.as_bytes());
         (holder, StepId::derive(holder, 0))
@@ -54,28 +56,28 @@ impl Child {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ChildPhase {
-    /// It may spend this much of its parent's budget, until it pauses or ends.
+    /// The child may spend this much of its parent's budget before it pauses or ends.
     Running(Amount),
-    /// It holds no budget. If it lists relay tasks, it resumes when one of them has made its call.
+    /// The child holds no budget. If relay tasks are listed, it resumes when one of them has made its call.
     Paused(Vec<TaskId>),
-    /// It has ended.
+    /// The child has ended.
     Ended,
 }
 
 /// The cost of a child job, and the problems that its parent has to report.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ChildUsage {
-    /// Its cost.
+    /// Total usage.
     pub spent: Amount,
-    /// The details of that cost.
+    /// Billing details of that usage.
     pub billing: Billing,
-    /// The warnings of its model calls.
+    /// Warnings from the child's model calls.
     pub warnings: BTreeSet<ModelWarning>,
-    /// The number of its subtasks, and of those that have succeeded.
+    /// The total number of subtasks, and the number that succeeded.
     pub subtasks: (u64, u64),
     /// The number of failed calls and the first error, by tool.
     pub failed_tools: BTreeMap<String, (u64, String)>,
-    /// The progress of its rows, if it has a batch of a table.
+    /// Row progress, if the child processes a batch of a table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows: Option<Box<BatchProgress>>,
 }
@@ -85,9 +87,9 @@ pub struct ChildUsage {
 pub struct RelayedCall {
     /// The calling task, in the child.
     pub caller: TaskId,
-    /// The first step of its current run. Each run has a relay task of its own.
+    /// The first step of the caller's current run. Each run has its own relay task.
     pub run: u32,
-    /// Its role.
+    /// The caller's role.
     pub role: String,
     /// The call's id in the child.
     pub call_id: ToolCallId,
@@ -99,10 +101,10 @@ pub struct RelayedCall {
     pub reason: String,
     /// The tool's effect.
     pub effect: EffectClass,
-    /// The tasks above the caller in the child, each with its run.
+    /// The caller's ancestor tasks in the child, each with its run.
     pub above: Vec<(TaskId, u32)>,
-    /// The time at which the caller is cancelled, if it or a task above it has a deadline.
+    /// The time at which the caller is cancelled, if it or an ancestor has a deadline.
     pub until: Option<Timestamp>,
-    /// Whether the response that asks for it comes from the record of a forked job.
+    /// Whether the model response that requested the call was replayed from the record of a forked job.
     pub is_served: bool,
 }

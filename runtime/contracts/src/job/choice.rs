@@ -1,4 +1,4 @@
-//! Choices that are made from measured outcomes when a job is submitted: its shape, the form of a debate, and roles.
+//! Choices made at submission from measured outcomes: the job's shape, the form of a debate, and roles.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,26 +9,27 @@ use crate::job::spec::JobSpec;
 use crate::knowledge::signal::{Arm, BundleClass, Exposure, Polarity, Receipt, SelectionReason, SignalBody};
 use crate::ports::clock::Timestamp;
 
-/// The value of `shape` that has the advisor choose, unless the bundle has a plan of this name.
+/// The `shape` value that lets the advisor choose, unless the bundle has a plan with this name.
 pub const ADVISED: &str = "advised";
 
-/// The schema of the action on the receipt of a choice. Its argument is the name of the option. No bundle can name it.
+/// The action schema on a choice's receipt; the action's argument is the option's name. No bundle can define a schema
+/// with this name.
 const SCHEMA: &str = "#choice";
 
 /// A choice among options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Choice {
-    /// What was chosen.
+    /// The subject of the choice.
     pub subject: Subject,
     /// The node that it applies to; null for the job's shape.
     pub node: Option<String>,
     /// The kind of task under which outcomes are measured; null if the job uses no knowledge.
     pub scope: Option<ScopePath>,
-    /// The option that was taken.
+    /// The chosen option.
     pub taken: String,
     /// Human-readable reason.
     pub why: String,
-    /// The options, the one that was taken first. Of many, only the closest are listed.
+    /// The options, starting with the chosen one. If there are many, only the closest are listed.
     pub options: Vec<WeighedOption>,
 }
 
@@ -45,7 +46,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// The word used in tables and scopes.
+    /// Returns the name used in tables and scopes.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Shape => "shape",
@@ -55,25 +56,25 @@ impl Subject {
     }
 }
 
-/// An option and what was known of it.
+/// An option, with its statistics at the time of the choice.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WeighedOption {
-    /// Its name.
+    /// The option's name.
     pub name: String,
-    /// Number of measured jobs; old ones count less.
+    /// Number of measured jobs; older jobs have less weight.
     pub jobs: u32,
-    /// Their rate of success in thousandths; null without any.
+    /// Success rate of those jobs, in thousandths; null if there are none.
     pub success_milli: Option<u16>,
     /// Measured or estimated cost of a run, in millionths of a US dollar.
     pub usd_micro: u64,
-    /// Why it was not taken; null for the one that was.
+    /// The reason the option was rejected; null for the chosen one.
     pub rejected: Option<String>,
 }
 
 /// The measured outcomes of an option.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct TrackRecord {
-    /// Number of jobs; old ones count less.
+    /// Number of jobs; older jobs have less weight.
     pub jobs: f64,
     /// Sum of their scores, each from 0 to 1.
     pub successes: f64,
@@ -82,12 +83,13 @@ pub struct TrackRecord {
 }
 
 impl Choice {
-    /// Returns the id of the receipt of a job's choice at this position.
+    /// Returns the receipt id of the job's choice at `position`.
     pub fn receipt_id(job_id: JobId, position: usize) -> ReceiptId {
         ReceiptId::derive(TaskId::planning(job_id), &format!("choice {position}"))
     }
 
-    /// Returns the receipt under which its outcome is reported, if it is measured.
+    /// Returns the receipt under which the choice's outcome is reported, or `None` if the choice has no scope and so is
+    /// not measured.
     pub fn receipt(&self, job_id: JobId, spec: &JobSpec, position: usize) -> Option<Receipt> {
         let exposure = Exposure {
             signal: signal_of(&self.taken),
@@ -121,12 +123,12 @@ impl Choice {
     }
 }
 
-/// Returns the id under which an option is measured.
+/// Returns the signal id under which an option's outcomes are measured.
 pub fn signal_of(option: &str) -> SignalId {
     SignalId::of_parts(&[SCHEMA.as_bytes(), option.as_bytes()])
 }
 
-/// Returns the id of the option that a receipt is for, if it is the receipt of a choice.
+/// Returns the signal id of the chosen option, if `receipt` belongs to a choice.
 pub fn option_of(receipt: &Receipt) -> Option<SignalId> {
     let exposure = receipt.exposures.first()?;
     matches!(&exposure.body, SignalBody::Action { schema, .. } if schema == SCHEMA).then_some(exposure.signal)

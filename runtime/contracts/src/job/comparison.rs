@@ -1,7 +1,7 @@
-//! How two jobs differ: what each was given, what it did, and what came of it.
+//! Comparison of two jobs: their inputs, execution and results.
 //!
-//! Numbers stand in the rows of both jobs. What differs is told in words, subject by subject, so that one table shows all of
-//! it; what is the same is named and no more.
+//! Numeric values are in the two job rows. Differences are described as text, aspect by aspect, so that they all fit in
+//! one table. Equal aspects are only listed by name.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Most differences that are told.
+    /// Maximum number of differences reported.
     pub const DIFFERENCES_MAX: usize = 500;
 }
 
@@ -74,7 +74,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// Every subject, in the order in which they are told.
+    /// All aspects, in report order.
     pub const ALL: [Self; 15] = [
         Self::Goal,
         Self::Inputs,
@@ -93,7 +93,7 @@ impl Subject {
         Self::Time,
     ];
 
-    /// The word used in tables and data.
+    /// Returns the name used in tables and serialized data.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Goal => "goal",

@@ -1,7 +1,7 @@
-//! What the job of a turn knows of its conversation, and the tools by which it changes that.
+//! The conversation context of a turn's job, and the tools that modify the conversation.
 //!
-//! These tools only validate their arguments. The conversation applies the recorded calls when the turn has ended, so a fork or a
-//! replay of the job changes nothing.
+//! These tools only validate their arguments. The conversation applies the recorded calls after the turn ends, so
+//! forking or replaying the job has no effect on it.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,11 @@ use crate::ports::clock::Timestamp;
 pub const REMEMBER: &str = "remember";
 /// The tool that sets or cancels a reminder.
 pub const REMIND: &str = "remind";
-/// The tool that writes to another conversation.
+/// The tool that sends a message to another conversation.
 pub const SEND_MESSAGE: &str = "send_message";
-/// The tools that only a turn has.
+/// The tools that are only available in a conversation turn.
 pub const CONVERSATION_TOOLS: [&str; 3] = [REMEMBER, REMIND, SEND_MESSAGE];
-/// Their result, which also tells them from a bundle's own tools of the same names.
+/// The result of every conversation tool. It also distinguishes them from bundle-defined tools with the same names.
 pub const DEFERRED: &str = "Queued for the end of this turn. The next turn shows the outcome.";
 
 /// A conversation at the start of a turn. The new message is the job's goal.
@@ -51,7 +51,7 @@ pub struct TurnContext {
 /// A message that joins a running turn.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Steering {
-    /// The number of its entry.
+    /// Sequence number of the message's entry in the conversation.
     pub seq: u64,
     /// Its text.
     pub text: String,
@@ -65,9 +65,9 @@ pub enum TurnStep {
     Steered(Vec<Steering>),
     /// A model has responded.
     Responded {
-        /// The numbers of the steering messages in its request.
+        /// Sequence numbers of the steering messages in the request.
         steered: Vec<u64>,
-        /// Whether it wrote text beside tool calls, which readers were shown.
+        /// Whether the response had text alongside its tool calls, which was shown to readers.
         is_preface: bool,
     },
 }
@@ -81,7 +81,8 @@ pub struct ChatMessage {
     pub content: String,
 }
 
-/// Returns a text beside tool calls as it precedes a reply.
+/// Formats text that accompanied tool calls as a preface to the reply: trimmed and, unless empty, followed by a blank
+/// line.
 pub fn as_preface(text: &str) -> String {
     match text.trim() {
         "" => String::new(),
@@ -100,7 +101,7 @@ pub struct PastTurn {
     pub reply: String,
 }
 
-/// A tool call of a turn. Long texts are shortened; the job has them whole.
+/// A tool call of a turn. Long texts are truncated; the job has them in full.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TurnCall {
     /// The tool.

@@ -1,4 +1,4 @@
-//! What the tasks of a job have read of its documents, and what they have not.
+//! Tracks which of a job's documents its tasks have read.
 
 use std::collections::BTreeSet;
 
@@ -6,23 +6,24 @@ use crate::digest::Digest;
 use crate::job::document::{Encoding, SkipReason, Skipped};
 use crate::ports::sources::{Document, Listing};
 
-/// What was read and what was not, for those who work on what others have read.
+/// The read and unread documents of a job, for tasks that build on the output of its readers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Coverage {
-    /// What there was to read.
+    /// All of the job's input files.
     pub listing: Listing,
-    /// Documents whose task failed, wholly or for a part, and why.
+    /// Documents whose task failed for all or part of the document, with the reason.
     pub failed: Vec<Skipped>,
-    /// Paths of documents that were not reached before the job stopped, wholly or for a part.
+    /// Paths of documents that were unread or only partly read when the job stopped.
     pub unread: Vec<String>,
-    /// Paths of documents that are not what they were: nothing is quoted from them any more.
+    /// Paths of documents that changed after they were listed. They are no longer quoted.
     pub set_aside: BTreeSet<String>,
-    /// Paths of documents of which an agent with tools has seen something; nothing where each had a task of its own.
+    /// Paths of documents that an agent has at least partly seen through its tools. `None` if each document had its own
+    /// task.
     pub opened: Option<BTreeSet<String>>,
 }
 
 impl Coverage {
-    /// Everything was read.
+    /// Creates a coverage in which every listed document was read.
     pub fn whole(listing: Listing) -> Self {
         Self {
             listing,
@@ -30,7 +31,7 @@ impl Coverage {
         }
     }
 
-    /// Sets documents aside that are not what they were.
+    /// Marks documents as changed since they were listed, which also counts them as failed.
     pub fn set_aside(&mut self, paths: Vec<String>) {
         let changed = |path: &String| Skipped {
             path: path.clone(),
@@ -40,12 +41,12 @@ impl Coverage {
         self.set_aside.extend(paths);
     }
 
-    /// The hash that a document had when the job listed it.
+    /// Returns the digest that a document had when the job listed it.
     pub fn digest(&self, path: &str) -> Option<Digest> {
         Some(self.document(path)?.digest)
     }
 
-    /// How the bytes of this document become text; nothing where it is no document of the job.
+    /// Returns a document's encoding, or `None` if it is not one of the job's documents or has changed.
     pub fn encoding(&self, path: &str) -> Option<Encoding> {
         let known = self.document(path).filter(|_| !self.set_aside.contains(path));
         Some(known?.encoding)
@@ -57,7 +58,8 @@ impl Coverage {
         found.ok().map(|index| &documents[index])
     }
 
-    /// Documents that an agent which finds its own way neither opened nor quotes, and of which nothing else is said.
+    /// Returns the documents that an agent with tools neither opened nor cited, excluding any already listed in
+    /// `failed`.
     pub fn not_opened(&self, cited: &BTreeSet<&str>) -> Vec<Skipped> {
         let Some(opened) = &self.opened else {
             return Vec::new();
@@ -77,7 +79,7 @@ impl Coverage {
         named.collect()
     }
 
-    /// Every file that was not read, or not to its end, sorted by path.
+    /// Returns all files that were not read completely, sorted by path.
     pub fn skipped(&self) -> Vec<Skipped> {
         let mut skipped = self.listing.skipped.clone();
         skipped.extend(self.failed.iter().cloned());

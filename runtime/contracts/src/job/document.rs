@@ -1,7 +1,7 @@
-//! Documents as agents see them: stretches of text with their places, and files that were not read.
+//! Documents as agents see them: passages with their byte ranges, and skipped files.
 //!
-//! Offsets are bytes of the source file as stored on disk, or of the extracted text of a PDF, Office or mail file. Anybody
-//! can therefore check a quotation with `start` and `end`.
+//! Offsets count bytes of the source file as stored on disk, or of the extracted text for a PDF, Office or email file.
+//! Anyone can therefore verify a quotation with `start` and `end`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// Every encoding, the usual ones first.
+    /// All encodings, the most common first.
     pub const ALL: &'static [Self] = &[
         Self::Utf8,
         Self::Latin1,
@@ -193,7 +193,7 @@ impl Encoding {
         Self::EucKr,
     ];
 
-    /// The name of the encoding, as results name it.
+    /// Returns the encoding's name as it appears in results.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Utf8 => "utf-8",
@@ -293,7 +293,7 @@ pub enum SkipReason {
 }
 
 impl SkipReason {
-    /// A few words for people.
+    /// Returns a short human-readable description.
     pub const fn words(self) -> &'static str {
         match self {
             Self::Binary => "not text",
@@ -322,7 +322,7 @@ impl SkipReason {
         }
     }
 
-    /// Why a document was not read whose task ended for this reason.
+    /// Returns the skip reason for a document whose task failed with `reason`.
     pub const fn of_failure(reason: ReasonCode) -> Self {
         match reason {
             ReasonCode::InputChanged => Self::Changed,
@@ -364,7 +364,7 @@ pub enum DocumentKind {
 }
 
 impl DocumentKind {
-    /// The word used in scopes and tables.
+    /// Returns the name used in scopes and tables.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Markdown => "markdown",

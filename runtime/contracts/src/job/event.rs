@@ -1,7 +1,8 @@
-//! What happened to a job, in the past tense: the journal's only content.
+//! Job events, which are the only content of a journal, and the frames that group them.
 //!
-//! Events are encoded with `MessagePack` as arrays. A variant or field is only ever added, fields at the end and with
-//! a default; `tests/golden/` holds one encoded frame per version of the format, and every version must decode.
+//! Events are encoded with `MessagePack`, as arrays in the base format and with field names in later formats. Variants
+//! and fields may only be added, and a new field goes last and has a default. `tests/golden/` has one encoded frame per
+//! format version, and all of them must still decode.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub enum JobEvent {
     },
     /// A lead took the job over.
     LeadChanged {
-        /// The node it runs on.
+        /// The node that the lead runs on.
         node_id: NodeId,
         /// The lead's fencing epoch; later writes by an older lead are rejected.
         epoch: u64,
@@ -294,7 +295,7 @@ pub enum JobEvent {
         task_id: TaskId,
         /// Deadline for the answer, if any. A restart does not extend it.
         until: Option<Timestamp>,
-        /// The rendered question and its subject; absent if the plan node says it all.
+        /// The rendered question and its subject; absent if the plan node already has the full question.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         wording: Option<Box<Wording>>,
     },
@@ -385,7 +386,7 @@ pub enum JobEvent {
         task_id: TaskId,
         /// The call.
         call_id: ToolCallId,
-        /// The time, from which the lifetime of its key counts.
+        /// The time from which the lifetime of the idempotency key is counted.
         at: Timestamp,
     },
     /// A call entered a new state: it has an outcome, is in doubt, has expired, or may be sent again.
@@ -426,9 +427,9 @@ pub enum JobEvent {
     },
     /// The job started to undo its effects, the latest first.
     CompensationStarted {
-        /// The caller who asked for it; null if the plan's `on_failure` did.
+        /// The caller who requested it; null if the plan's `on_failure` triggered it.
         by: Option<String>,
-        /// The end to record afterwards.
+        /// The final outcome to record afterwards.
         then: Box<DeferredEnd>,
     },
     /// The text of a PDF, Office or mail file was stored as an artifact that no task owns.
@@ -436,9 +437,9 @@ pub enum JobEvent {
         /// The version; a document that changes while the job is open gets another one.
         version: Arc<ArtifactVersion>,
     },
-    /// A task changed its copy of the workspace, a task's changes were merged, or the patch was made.
+    /// A task changed its copy of the workspace, a task's changes were merged, or the patch was created.
     WorkspaceChanged {
-        /// The version; its owner and name say which of these happened.
+        /// The version; its owner and name indicate which of these happened.
         version: Arc<ArtifactVersion>,
     },
     /// A task's copy was reset to a later state of the workspace. The changes that it keeps follow as one version.
@@ -460,12 +461,12 @@ pub enum JobEvent {
         /// The selection.
         selection: Box<Selection>,
     },
-    /// A task called a tool that the lead answers, such as `delegate` or `lock`.
+    /// A task called a tool that the lead handles, such as `delegate` or `lock`.
     WaitStarted {
         /// The call.
         wait: Box<Wait>,
     },
-    /// A task's waiting call has its outcome.
+    /// A task's waiting call completed.
     WaitEnded {
         /// The task.
         task_id: TaskId,
@@ -474,41 +475,41 @@ pub enum JobEvent {
     },
     /// The job runs on a version of a bundle, takes part in a rollout, or is a fork.
     ProvenanceRecorded {
-        /// Its origin.
+        /// The job's origin.
         provenance: Box<Provenance>,
     },
-    /// A shared artifact has a new version, whose body is stored only as this difference.
+    /// A shared artifact has a new version, whose content is stored only as a diff.
     SharedArtifactChanged {
         /// The version.
         version: Arc<ArtifactVersion>,
-        /// Its difference from the previous one.
+        /// The diff from the previous version.
         splice: Box<Splice>,
     },
-    /// A run of a child job was granted its budget, was placed on a node, or has ended and is charged.
+    /// A run of a child job was granted its budget, was placed on a node, or ended and was charged.
     ChildChanged {
         /// The task that the child works on.
         task_id: TaskId,
-        /// Its new state.
+        /// The child's new state.
         child: Arc<Child>,
     },
-    /// A child job has asked for a tool call.
+    /// A child job requested a tool call.
     CallRelayed {
-        /// The relay task that makes it.
+        /// The relay task that makes the call.
         task_id: TaskId,
         /// The call.
         call: Arc<RelayedCall>,
     },
     /// The failed rows of a table are retried.
     RowsRetried {
-        /// The model for all rows that are left, if it changes.
+        /// The model for all remaining rows, if it changes.
         model: Option<ModelName>,
     },
-    /// The job runs on this version of the built-in prompts. It is in the job's first frame.
+    /// The job uses this version of the built-in prompts. The event is in the job's first frame.
     PromptsSelected {
         /// The version.
         version: PromptVersion,
     },
-    /// A task's work has a warning, until that work is rejected or redone.
+    /// A warning was attached to a task's work. It applies until that work is rejected or redone.
     TaskWarned {
         /// The task.
         task_id: TaskId,
@@ -517,12 +518,12 @@ pub enum JobEvent {
     },
 }
 
-/// A question as a person sees it.
+/// A question as it is shown to a person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Wording {
     /// The question, with its template rendered.
     pub text: String,
-    /// The outputs that it is about, by node; long ones are truncated.
+    /// The outputs that the question is about, by node; long ones are truncated.
     pub about: BTreeMap<String, String>,
 }
 
@@ -542,9 +543,9 @@ pub struct Escalation {
 /// Work reused from an earlier job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reuse {
-    /// The job that did it.
+    /// The job that did the work.
     pub job_id: JobId,
-    /// The task that did it.
+    /// The task that did the work.
     pub task_id: TaskId,
     /// The original cost, which reuse saved.
     pub saved: Amount,
@@ -554,12 +555,13 @@ pub struct Reuse {
 }
 
 impl PromptVersion {
-    /// Returns the event that records it. The first version has none, so older nodes can run its jobs.
+    /// Returns the event that records this version. The first version has no event, so that older nodes can run its
+    /// jobs.
     pub fn event(self) -> Option<JobEvent> {
         (self != Self::V1).then_some(JobEvent::PromptsSelected { version: self })
     }
 
-    /// Returns the version that the events of a job's first frame record.
+    /// Returns the version recorded in the events of a job's first frame, or the first version if they record none.
     pub fn in_events(events: &[JobEvent]) -> Self {
         let recorded = events.iter().find_map(|event| match event {
             JobEvent::PromptsSelected { version } => Some(*version),
@@ -570,7 +572,7 @@ impl PromptVersion {
 }
 
 impl JobEvent {
-    /// Returns the oldest format that can hold it.
+    /// Returns the oldest format that can encode this event.
     pub fn format(&self) -> u8 {
         match self {
             Self::JobSubmitted { spec } => spec.format(),
@@ -579,7 +581,7 @@ impl JobEvent {
         }
     }
 
-    /// The word used in lists, filters and metrics.
+    /// Returns the event's name as used in lists, filters and metrics.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::JobSubmitted { .. } => "job_submitted",
@@ -646,8 +648,8 @@ impl JobEvent {
         }
     }
 
-    /// Whether the job has ended. Nothing may follow, unless a person invalidates work, resolves an effect or asks for
-    /// compensation. A pause is no end.
+    /// Whether this event ends the job; a pause does not. No event may follow, unless a person invalidates work,
+    /// resolves an effect or requests compensation.
     pub const fn ends_job(&self) -> bool {
         matches!(
             self,
@@ -655,7 +657,7 @@ impl JobEvent {
         )
     }
 
-    /// Returns the keys under which later jobs can find a task's work or a model's answer.
+    /// Returns the cache keys under which later jobs can find a task's work or a model's answer.
     pub fn memo_keys(&self) -> Vec<Digest> {
         match self {
             Self::TaskSucceeded { memo, .. } => memo.iter().copied().collect(),
@@ -668,12 +670,14 @@ impl JobEvent {
         }
     }
 
-    /// Whether the copy of a workspace or a table comes with it. Unlike a bundle, that counts toward its job's size.
+    /// Whether this event submits a job with a workspace copy or a table. Unlike a bundle, these count toward the job's
+    /// size.
     pub fn brings_workspace(&self) -> bool {
         matches!(self, Self::JobSubmitted { spec } if spec.workspace.is_some() || spec.rows.is_some())
     }
 
-    /// Returns the last links of the [chains](super::chain) that it names. Their earlier links are stored for it too.
+    /// Returns the last link of each [chain](super::chain) that this event references. The earlier links are stored for
+    /// the event too.
     pub fn chains(&self) -> &[Digest] {
         match self {
             Self::StepRecorded { step, .. } => step.details.as_ref().map_or(&[], |details| &details.chains),
@@ -681,7 +685,8 @@ impl JobEvent {
         }
     }
 
-    /// Addresses of the bodies that it names; each is kept beside the journal. The bundle of a job is named by its spec.
+    /// Returns the digests of the blobs that this event references, which are stored alongside the journal. The job's
+    /// bundle is not included; the spec references it.
     pub fn bodies(&self) -> Vec<Digest> {
         match self {
             Self::StepRecorded { step, .. } => [&[step.request, step.answer], self.chains()].concat(),
@@ -733,7 +738,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// What was asked for, as the first frame of a job tells it.
+    /// Returns the submitted job spec, if this is the job's first frame.
     pub fn spec(&self) -> Option<&Arc<JobSpec>> {
         self.events.iter().find_map(|event| match event {
             JobEvent::JobSubmitted { spec } => Some(spec),

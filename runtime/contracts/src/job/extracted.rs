@@ -1,4 +1,4 @@
-//! The extracted text of a PDF, Office or mail file as an artifact of a job, and how citations refer to it.
+//! Text extracted from PDF, Office and email files: its storage as a job artifact, and how citations refer to it.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,16 +10,16 @@ use crate::job::artifact::{ArtifactVersion, Trust};
 /// The contract of an artifact that holds extracted text.
 pub const CONTRACT: &str = "extracted_text";
 
-/// The folder of exported texts within an output folder.
+/// The subdirectory of the output directory that holds exported texts.
 pub const FOLDER: &str = "extracted";
 
-/// Bytes of a document's file name that the name of its exported text keeps.
+/// Maximum number of bytes of a document's file name that are used in the name of its exported text.
 const STEM_BYTES_MAX: usize = 100;
 
-/// Hexadecimal digits of the digest in the name of an exported text.
+/// Number of hexadecimal digits of the digest in an exported text's file name.
 const HASH_DIGITS: usize = 12;
 
-/// Where a quotation is in its document, beyond its byte range.
+/// The location of a quotation in its document, in addition to its byte range.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Provenance {
     /// The part of the original, such as `page 3`, `pages 3-4`, `slide 2` or `Prices!B3:D3`.
@@ -45,7 +45,7 @@ pub struct TextRef {
 }
 
 impl TextRef {
-    /// Refers to the text with this digest, extracted from the document at `path`.
+    /// Creates a reference to the text with this digest, extracted from the document at `path`.
     pub fn new(path: &str, digest: Digest) -> Self {
         let name = path.rsplit('/').next().unwrap_or(path).trim_start_matches('.');
         let is_portable = |letter: char| letter.is_alphanumeric() || ".-_ ".contains(letter);
@@ -68,7 +68,8 @@ pub struct StoredText {
     pub body: Digest,
 }
 
-/// Returns the end of an exported text's file name. It identifies the content, so an export never replaces another file.
+/// Returns the suffix of an exported text's file name. It identifies the content, so an export never overwrites a
+/// different file.
 pub fn file_suffix(text: Digest) -> String {
     let hex = blake3::Hash::from_bytes(*text.as_bytes()).to_hex();
     format!(".{}.txt", &hex[..HASH_DIGITS])
@@ -84,7 +85,7 @@ pub fn artifact_id(job_id: JobId, path: &str) -> ArtifactId {
     ArtifactId::derive(owner(job_id), &artifact_name(path))
 }
 
-/// Returns the artifact version that stores `text` after the `previous` one.
+/// Returns the artifact version that stores `text` as the successor of `previous`.
 pub fn next_version(job_id: JobId, path: &str, text: &Blob, previous: Option<StoredText>) -> ArtifactVersion {
     let owner = owner(job_id);
     let version = previous.map_or(1, |stored| stored.version + 1);
@@ -104,7 +105,8 @@ pub fn next_version(job_id: JobId, path: &str, text: &Blob, previous: Option<Sto
     }
 }
 
-/// No task has this id, so a text is never a task's output or on the blackboard.
+/// Returns the owner id of extracted texts. No task has this id, so a text is never a task's output or on the
+/// blackboard.
 fn owner(job_id: JobId) -> TaskId {
     TaskId::derive(job_id, "#inputs", None)
 }

@@ -1,4 +1,4 @@
-//! What is known of a job before it begins: its plan, and what that may cost.
+//! A job's expected plan and estimated cost, computed before it starts.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub struct Forecast {
     pub author: String,
     /// The plan; null if a model writes it when the job starts.
     pub plan: Option<Plan>,
-    /// Other plans of the bundle that may be selected instead, if learned to suit such jobs better.
+    /// Other plans of the bundle that may be selected instead, if they have proved better for similar jobs.
     pub or: Vec<String>,
     /// Number of documents that the job reads.
     pub documents: usize,

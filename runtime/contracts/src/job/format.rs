@@ -1,14 +1,17 @@
-//! The numbers of the formats in which events are stored.
+//! Version numbers of the event storage format.
 
-/// The newest format of events, which is also the number of a cluster's format. Raise it for anything that an older node could not
-/// read: an event, a field, an enum value or a control row. `tests/compat/README.md` has the steps.
+/// The newest event format, which is also the cluster format version.
+///
+/// Increment it for anything that an older node could not read: an event, a field, an enum value or a control row. See
+/// `tests/compat/README.md` for the steps.
 pub const EVENT_FORMAT: u8 = 18;
 
-/// The format that adds the version of a job's prompts, the warnings of tasks, and what a conversation learns from a rejected turn.
+/// The format that added prompt versions, task warnings, and the feedback that a conversation gets from a rejected
+/// turn.
 pub const PROMPTS_FORMAT: u8 = 18;
 
-/// The format that adds labels, end users, erasure and the hold on triggers.
+/// The format that added labels, end users, erasure and holds on triggers.
 pub const LABELS_FORMAT: u8 = 17;
 
-/// The oldest format that this version writes. Its frames find fields by position, and those of later formats by name.
+/// The oldest format that this version writes. It encodes fields by position; later formats encode them by name.
 pub const BASE_FORMAT: u8 = 16;

@@ -1,32 +1,33 @@
-//! Levels at which work goes on with less than usual, so that it slows down instead of stopping.
+//! Degradation levels, which let work continue with fewer resources instead of stopping.
 //!
-//! One number says all of it, and each level does what the ones before it do as well. The way rejected was a switch for each
-//! measure: an operator in a hurry would have to know which of sixteen mixtures helps.
+//! Levels are cumulative, so one number selects all measures. A separate switch per measure is not used, because an
+//! operator in a hurry would have to know which of sixteen combinations helps.
 
 use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
-/// With how much less than usual work is done; people and journals write its number.
+/// A degradation level. Each level includes the restrictions of the lower ones. Serialized as its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum Level {
-    /// With all that there is.
+    /// Normal operation, without restrictions.
     #[default]
     Usual,
-    /// Each job has half as many agents at work at once.
+    /// Each job runs half as many agents concurrently.
     FewerAgents,
-    /// Workers begin with the smallest model of their list, and no larger one takes their tasks over.
+    /// Workers start with the smallest model on their list, and their tasks are not escalated to a larger one.
     SmallModels,
-    /// Prompts of workers hold at most half as much.
+    /// Worker prompts are limited to half their normal size.
     ShortPrompts,
-    /// Models at work are offered no tool that reaches the network. Programs keep theirs: they could not do without.
+    /// Models are not offered tools that access the network. Programs keep such tools, because they cannot work without
+    /// them.
     OwnSources,
 }
 
 impl Level {
-    /// Every level, by its number.
+    /// All levels, indexed by number.
     pub const ALL: [Self; 5] = [
         Self::Usual,
         Self::FewerAgents,
@@ -35,19 +36,19 @@ impl Level {
         Self::OwnSources,
     ];
 
-    /// The next higher one; the highest is the last.
+    /// Returns the next higher level, saturating at the highest.
     #[must_use]
     pub fn higher(self) -> Self {
         Self::try_from(u8::from(self) + 1).unwrap_or(self)
     }
 
-    /// The next lower one.
+    /// Returns the next lower level, saturating at the lowest.
     #[must_use]
     pub fn lower(self) -> Self {
         Self::try_from(u8::from(self).saturating_sub(1)).unwrap_or(self)
     }
 
-    /// What it changes beside what the levels before it do, for people.
+    /// Describes, for display, the restriction that this level adds to the lower ones.
     pub const fn meaning(self) -> &'static str {
         match self {
             Self::Usual => "normal operation",

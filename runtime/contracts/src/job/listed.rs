@@ -1,6 +1,6 @@
-//! Documents as the job listed them: reading one, and telling which are not what they were.
+//! Reads a job's input documents, and detects those modified since the job listed them.
 //!
-//! The functions block on the disk, as the port below them does.
+//! These functions block on disk I/O, like the underlying port.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,7 +12,8 @@ use crate::job::document::{DocumentSlice, Passage};
 use crate::job::task::ReasonCode;
 use crate::ports::sources::{SourceError, Sources};
 
-/// Reads a document as it was listed. One that has changed since is the trouble of its task alone.
+/// Reads a document slice as it was listed. If the document has changed since, the error fails only the task and not
+/// the job.
 pub fn read(sources: &dyn Sources, slice: &DocumentSlice) -> Result<Vec<Passage>, AgentFailure> {
     let path = &slice.path;
     if slice.start == slice.end {
@@ -35,7 +36,7 @@ pub fn read(sources: &dyn Sources, slice: &DocumentSlice) -> Result<Vec<Passage>
     })
 }
 
-/// Refuses to go on with a document that is not what it was when the job listed it.
+/// Returns an error if the document has changed since the job listed it.
 pub fn demand_unchanged(sources: &dyn Sources, slice: Option<&DocumentSlice>) -> Result<(), AgentFailure> {
     let Some(slice) = slice else { return Ok(()) };
     let nothing_of_it = DocumentSlice {
@@ -52,7 +53,8 @@ pub fn demand_unchanged(sources: &dyn Sources, slice: Option<&DocumentSlice>) ->
     )))
 }
 
-/// Which of these documents are not what they were when the job listed them, those left out that are set aside already.
+/// Returns the `paths` whose documents have changed since the job listed them, excluding any that `coverage` already
+/// marks as changed.
 pub fn changed(
     sources: &dyn Sources,
     coverage: &Coverage,
@@ -81,7 +83,7 @@ pub fn changed(
     Ok(changed)
 }
 
-/// Why a task cannot go on that rests on a document which is not what it was.
+/// Returns the failure for a task that depends on a changed document.
 pub fn changed_input(detail: impl fmt::Display) -> AgentFailure {
     AgentFailure {
         reason: ReasonCode::InputChanged,
@@ -90,7 +92,7 @@ pub fn changed_input(detail: impl fmt::Display) -> AgentFailure {
     }
 }
 
-/// Whether a document has the content that it had. Reading none of it compares the content and nothing else.
+/// Whether a document's content is unchanged. Reading an empty slice only compares the content.
 fn is_unchanged(sources: &dyn Sources, slice: &DocumentSlice) -> Result<bool, AgentFailure> {
     match sources.read(slice) {
         Ok(_) => Ok(true),
@@ -99,8 +101,8 @@ fn is_unchanged(sources: &dyn Sources, slice: &DocumentSlice) -> Result<bool, Ag
     }
 }
 
-/// Whether this is what a document says that was there when the job listed it: it is gone, the right was taken to
-/// read it away, or something else stands in its place.
+/// Whether `error` means that a listed document has changed: it was modified, removed, made unreadable or replaced by
+/// something else.
 const fn is_change(error: &SourceError) -> bool {
     matches!(
         error,

@@ -1,7 +1,8 @@
-//! What a job has met that has paused with the reason `held`. A daemon goes on with it by itself once that has changed.
+//! Blockers: conditions that pause a job with the reason `held`. A daemon resumes the job automatically once the
+//! condition changes.
 //!
-//! It stands in the journal as data: so the next daemon knows whether the job would only meet it again, and people are told
-//! what would let it go on. The choice rejected was to compare the words in which the job tells it.
+//! A blocker is journaled as structured data, so that the next daemon can check whether the job would be blocked again,
+//! and users can be shown what would unblock it. This avoids comparing the text of the job's pause message.
 
 use std::fmt;
 
@@ -46,19 +47,21 @@ pub struct Shortfall {
 }
 
 impl Obstacle {
-    /// The words by which [`Self::Other`] reports draft mode.
+    /// The phrase in a [`Self::Other`] message that identifies draft mode.
     pub const DRAFT_MODE: &str = "is in draft mode";
 
-    /// The words by which [`Self::Other`] reports another run of a keyed table, after its ID.
+    /// The phrase in a [`Self::Other`] message that identifies a conflicting run of a keyed table. It follows that
+    /// job's id.
     pub const RIVAL_TABLE: &str = "shares this job's writes for the same table";
 
-    /// Returns that run.
+    /// Returns the id of the conflicting job, if this blocker is another run of the same keyed table.
     pub fn rival_table(&self) -> Option<JobId> {
         let Self::Other(words) = self else { return None };
         words.split_once(Self::RIVAL_TABLE)?.0.trim().parse().ok()
     }
 
-    /// Whether it stays until a person changes something for this job. A hold is not counted: it is told of as such.
+    /// Whether the blocker persists until a person changes something for this job. Returns `false` for holds, which are
+    /// reported separately.
     pub const fn needs_person(&self) -> bool {
         match self {
             Self::Hold(_) => false,

@@ -1,7 +1,7 @@
-//! A plan is data: nodes, their dependencies, and how lists fan out and come together.
+//! Plans: nodes, their dependencies, and the fan-out and fan-in of lists.
 //!
-//! The planner proposes it, validation accepts or refuses it with reasons, the lead carries it out. Nothing is spent
-//! on a plan that has not passed validation.
+//! A plan is plain data. The planner proposes it, validation accepts it or rejects it with reasons, and the lead
+//! executes it. No budget is spent on a plan that has not passed validation.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -38,23 +38,23 @@ pub enum OnFailure {
 }
 
 impl Plan {
-    /// The nodes, in the order in which they are shown.
+    /// Iterates over the nodes in display order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &PlanNode> + ExactSizeIterator {
         self.nodes.iter().map(|node| &**node)
     }
 
-    /// The node with this name.
+    /// Returns the node with this id.
     pub fn node(&self, id: &str) -> Option<&PlanNode> {
         self.iter().find(|node| node.id == id)
     }
 
-    /// Whether the agent of a node is handed nothing that others have made, and reads the documents by itself.
+    /// Whether `node` is an `agent` node that receives no outputs from other nodes, and so reads the documents itself.
     pub fn finds_own_way(&self, node: &PlanNode) -> bool {
         let owner = self.subplans_around(node).next();
         let node = owner.filter(|owner| node.is_member_of(&owner.id)).unwrap_or(node);
         let condition = node.when.as_ref().map(|when| &when.of);
         let hands_on = |dep: &&String| Some(*dep) != condition && !node.after.contains(dep);
-        // What a subplan is given says only when its agents begin.
+        // The dependencies of an enclosing subplan only determine when its agents start.
         let is_agents = |dep: &String| {
             let maker = self.node(dep).filter(|maker| maker.hands_on());
             maker.is_some_and(|maker| maker.within == node.within)
@@ -62,7 +62,7 @@ impl Plan {
         node.kind == NodeKind::Agent && !node.deps.iter().filter(hands_on).any(is_agents)
     }
 
-    /// The nodes that must end before a node begins, the nearest first.
+    /// Returns the transitive dependencies of `node`, nearest first.
     pub fn before<'a>(&'a self, node: &'a PlanNode) -> Vec<&'a PlanNode> {
         let mut found: Vec<&PlanNode> = Vec::new();
         let mut open = node;
@@ -81,13 +81,13 @@ impl Plan {
         }
     }
 
-    /// The subplans that a node stands in, the innermost first.
+    /// Returns the subplans that enclose `node`, innermost first.
     pub fn subplans_around<'a>(&'a self, node: &'a PlanNode) -> impl Iterator<Item = &'a PlanNode> {
         let outer = |inner: &&'a PlanNode| self.node(inner.within.as_ref()?);
         std::iter::successors(outer(&node), outer)
     }
 
-    /// Where the items of a `list` or `map` come from.
+    /// Returns the source of the items of a `list` or `map` node.
     pub fn source_of<'a>(&'a self, node: &'a PlanNode) -> ListSource<'a> {
         let Some(over) = &node.over else {
             return match node.kind {
@@ -96,7 +96,7 @@ impl Plan {
             };
         };
         match self.node(over) {
-            // A list over a list is refused; one that slipped through must not lead in a circle.
+            // Validation rejects a list over a list, but one that slips through must not cause infinite recursion.
             Some(list) if list.kind == NodeKind::List && node.kind != NodeKind::List => self.source_of(list),
             _ => ListSource::Output {
                 of: over,
@@ -106,21 +106,22 @@ impl Plan {
     }
 }
 
-/// Leaves the nodes that call tools out of the JSON Schema of a [`Plan`].
+/// Removes `tool` nodes and their fields from the JSON Schema of a [`Plan`].
 ///
-/// A model is shown it like this where there is no tool to call: arguments are objects of any form, and no provider
-/// holds a model to a schema that allows one.
+/// A model is shown this form if there are no tools to call. Tool arguments are free-form objects, and no provider
+/// enforces a schema that allows those.
 pub fn leave_out_calls(schema: &mut Value) {
     leave_out(schema, NodeKind::Tool, &["tool", "given", "take"]);
 }
 
-/// Refuses nodes that ask people in the JSON Schema of a [`Plan`]: a model asks no person by itself. That another node has no
-/// choices may be said.
+/// Removes the `ask` node kind from the JSON Schema of a [`Plan`], because a model may not add questions for a person.
+/// The fields of `ask` remain, so other nodes may still have empty `choices`.
 pub fn refuse_questions(schema: &mut Value) {
     leave_out(schema, NodeKind::Ask, &[]);
 }
 
-/// Leaves these nodes out of the schema altogether, as a model is shown it, and the keys that only people write.
+/// Removes `ask` nodes, their fields and the other keys that only people write from the JSON Schema of a [`Plan`],
+/// before it is shown to a model.
 pub fn leave_out_questions(schema: &mut Value) {
     leave_out(
         schema,
@@ -139,7 +140,7 @@ pub fn leave_out_questions(schema: &mut Value) {
     );
 }
 
-/// Leaves a kind of node out of a schema, with the fields that no other kind has.
+/// Recursively removes a node kind and the properties in `own_fields` from a schema.
 fn leave_out(schema: &mut Value, kind: NodeKind, own_fields: &[&str]) {
     match schema {
         Value::Object(fields) => {
@@ -175,16 +176,16 @@ pub struct PlanPatch {
     pub replace: Vec<Arc<PlanNode>>,
 }
 
-/// Where the items of a list come from.
+/// The source of a list's items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListSource<'a> {
-    /// The job's documents, in parts where they are long.
+    /// The job's documents, with long ones split into parts.
     Inputs,
-    /// The plan itself.
+    /// Items given inline in the plan.
     Written(&'a [String]),
-    /// An array in what a node has made.
+    /// An array in a node's output.
     Output {
-        /// The node.
+        /// The id of the node that produces the output.
         of: &'a str,
         /// JSON pointer to the array.
         at: &'a str,
@@ -200,13 +201,13 @@ impl FromIterator<PlanNode> for Plan {
     }
 }
 
-/// Most nodes of one plan.
+/// Maximum number of nodes in a plan.
 pub const NODES_MAX: usize = 256;
 
-/// Most items that one map may fan out to.
+/// Maximum number of items that a map may fan out to.
 pub const ITEMS_MAX: usize = 100_000;
 
-/// Most bytes of an answer to the question of an `ask` node.
+/// Maximum size of the answer to an `ask` node's question, in bytes.
 pub const REPLY_BYTES_MAX: usize = 8 * 1024;
 
 /// One node of a plan.
@@ -295,8 +296,8 @@ pub struct PlanNode {
     pub part: Option<Box<Part>>,
 }
 
-/// Leaves out unused trailing fields, so that a plan without them keeps its hash. The journal finds fields by position, which
-/// rules out skipping each on its own.
+/// Omits unused trailing fields, so that a plan without them keeps its hash. Fields cannot be skipped individually,
+/// because the journal encodes them by position.
 impl Serialize for PlanNode {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         macro_rules! fields {
@@ -320,10 +321,10 @@ impl Serialize for PlanNode {
     }
 }
 
-/// Most rounds of a subplan.
+/// Maximum number of rounds of a subplan.
 pub const ROUNDS_MAX: u32 = 8;
 
-/// Rounds of a subplan that says nothing of them.
+/// Default round limit of a subplan that does not set `rounds_max`.
 pub const ROUNDS_USUAL: u32 = 3;
 
 /// Kind of node. `documents`, `verify` and `pass` are accepted as aliases of `list`, `check` and `join`.
@@ -390,7 +391,7 @@ pub enum Constant {
 }
 
 impl Constant {
-    /// Whether a value is this constant; `1` and `1.0` are the same number.
+    /// Whether `value` equals this constant. `1` and `1.0` are equal.
     fn is(&self, value: &Value) -> bool {
         match (self, value) {
             (Self::Truth(truth), Value::Bool(value)) => truth == value,
@@ -404,7 +405,7 @@ impl Constant {
 }
 
 impl Condition {
-    /// Whether it holds for what the node has made.
+    /// Whether the condition holds for a node's `output`.
     pub fn holds(&self, output: &Value) -> bool {
         let value = output.pointer(self.at.as_deref().unwrap_or_default());
         let number = value.and_then(Value::as_f64);
@@ -420,7 +421,7 @@ impl Condition {
             && (self.below.as_ref()).is_none_or(|limit| beyond(limit, |value, limit| value < limit))
     }
 
-    /// How many comparisons it makes; one is right.
+    /// Returns the number of comparisons that are set. A valid condition has exactly one.
     pub fn comparisons(&self) -> usize {
         usize::from(self.is.is_some())
             + usize::from(self.not.is_some())
@@ -457,7 +458,7 @@ impl fmt::Display for Condition {
 }
 
 impl PlanNode {
-    /// Returns the text with which a subtask was delegated, as one short line.
+    /// Returns a subtask's assignment as one short line, or `None` if the node is not a delegated subtask.
     pub fn assignment(&self) -> Option<String> {
         let text = self
             .instructions
@@ -466,7 +467,7 @@ impl PlanNode {
         Some(super::trouble::Trouble::message(text))
     }
 
-    /// A node of this name and kind that says no more.
+    /// Creates a node with all other fields at their defaults.
     pub fn new(id: impl Into<String>, kind: NodeKind) -> Self {
         Self {
             id: id.into(),
@@ -499,7 +500,7 @@ impl PlanNode {
         }
     }
 
-    /// The same node in a plan whose nodes have other names.
+    /// Returns a copy with `name` applied to the node's id and to all its references to other nodes.
     #[must_use]
     pub fn renamed(&self, name: impl Fn(&String) -> String) -> Self {
         let mut node = self.clone();
@@ -519,19 +520,19 @@ impl PlanNode {
         node
     }
 
-    /// Whether its result comes from attempts or a debate, and not from an agent of its own.
+    /// Whether the node's result comes from several attempts (`width`) or a `debate`, instead of a single agent.
     pub const fn is_shaped(&self) -> bool {
         self.width.is_some() || self.debate.is_some()
     }
 
-    /// Whether its result is the list of all distinct answers.
+    /// Whether the node's result is the list of all distinct answers.
     pub fn keeps_all(&self) -> bool {
         self.width
             .as_ref()
             .is_some_and(|width| width.select == Selector::All)
     }
 
-    /// Returns the task that has delegated it, if it is a subtask.
+    /// Returns the parent task, if the node is a subtask or a relay.
     pub fn parent(&self) -> Option<TaskId> {
         match self.part.as_deref()? {
             Part::Subtask { parent, .. } | Part::Relay { parent } => Some(*parent),
@@ -539,80 +540,80 @@ impl PlanNode {
         }
     }
 
-    /// Whether it makes the calls of an agent in a child job.
+    /// Whether the node makes tool calls on behalf of an agent in a child job.
     pub fn is_relay(&self) -> bool {
         matches!(self.part.as_deref(), Some(Part::Relay { .. }))
     }
 
-    /// Whether it is an attempt, a statement or the judge of this node.
+    /// Whether the node is an attempt, a debate statement or the judge of the node `owner`.
     pub fn is_member_of(&self, owner: &str) -> bool {
         self.part.is_some() && self.parent().is_none() && self.within.as_deref() == Some(owner)
     }
 
-    /// Returns the role that judges its attempts or its debate, if it names one.
+    /// Returns the role that judges the node's attempts or debate, if one is set.
     pub fn judge(&self) -> Option<&str> {
         let of_width = self.width.as_ref().and_then(|width| width.judge.as_deref());
         of_width.or_else(|| self.debate.as_ref()?.judge.as_deref())
     }
 
-    /// Returns its role, then the other speakers of its debate.
+    /// Returns the node's role, followed by the other speakers in its debate.
     pub fn speakers(&self) -> impl Iterator<Item = &str> {
         let others = self.debate.iter().flat_map(|debate| &debate.with);
         self.role.iter().chain(others).map(String::as_str)
     }
 
-    /// Returns all roles that it names.
+    /// Returns all roles that the node refers to.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         self.speakers().chain(self.judge())
     }
 
-    /// The nodes of whose output it takes arguments.
+    /// Returns the ids of the nodes whose outputs supply this node's arguments.
     pub fn takes_from(&self) -> impl Iterator<Item = &str> {
         let sources = self.take.values().map(|source| ArgumentSource::read(source));
         sources.filter_map(|source| source.of)
     }
 
-    /// Whether its agent reads what is asked of it beyond the job's goal.
+    /// Whether the node's `instructions` are passed to an agent, in addition to the job's goal.
     pub fn reads_instructions(&self) -> bool {
         self.hands_on() && !matches!(self.kind, NodeKind::Tool | NodeKind::Ask)
     }
 
-    /// Whether it makes something for the nodes that need it.
+    /// Whether the node produces an output for its dependents.
     pub fn hands_on(&self) -> bool {
         self.has_agent() || matches!(self.kind, NodeKind::Subplan | NodeKind::Ask)
     }
 
-    /// Whether its agent is given what a node makes that it needs. An answer that only decides whether it begins is no
-    /// work to build on.
+    /// Whether this node's agent receives the output of its dependency `maker`. It does not if `maker` is in `after`,
+    /// or is the `ask` node that the `when` condition tests.
     pub fn is_given(&self, maker: &Self) -> bool {
         let decides =
             maker.kind == NodeKind::Ask && self.when.as_ref().is_some_and(|when| when.of == maker.id);
         maker.hands_on() && !decides && !self.after.contains(&maker.id)
     }
 
-    /// Whether it lists the job's documents.
+    /// Whether the node lists the job's documents.
     pub const fn lists_inputs(&self) -> bool {
         matches!(self.kind, NodeKind::List) && self.over.is_none() && self.items.is_empty()
     }
 
-    /// Whether an agent works on its tasks, so that an attempt of one counts as an agent.
+    /// Whether an agent runs the node's tasks, so that each attempt counts as an agent.
     pub const fn has_agent(&self) -> bool {
-        // The role of a `tool` follows from what it calls, and may not stand there yet.
+        // A `tool` node's role is derived from its tool, and may not be set yet.
         self.role.is_some() || self.needs.is_some() || matches!(self.kind, NodeKind::Tool)
     }
 }
 
-/// Where an argument of a `tool` node is taken from, as [`PlanNode::take`] says it.
+/// The source of a `tool` node's argument, parsed from an entry of [`PlanNode::take`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ArgumentSource<'a> {
-    /// The node whose output holds it; nothing where the job's `params` do.
+    /// The node whose output holds the argument, or `None` for the job's `params`.
     pub of: Option<&'a str>,
-    /// JSON pointer to it; empty for all of it.
+    /// JSON pointer to the argument; empty for the whole value.
     pub at: &'a str,
 }
 
 impl<'a> ArgumentSource<'a> {
-    /// Reads `NODE#/POINTER` or `params#/POINTER`.
+    /// Parses `NODE#/POINTER` or `params#/POINTER`.
     pub fn read(written: &'a str) -> Self {
         let (of, at) = written.split_once('#').unwrap_or((written, ""));
         Self {
@@ -622,14 +623,14 @@ impl<'a> ArgumentSource<'a> {
     }
 }
 
-/// The role of a node. Plans of older versions say `nobody` where they name none.
+/// Deserializes a node's role. Plans from older versions use `nobody` for no role.
 fn role<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let role = Option::<String>::deserialize(deserializer)?;
     Ok(role.filter(|role| role != "nobody"))
 }
 
 impl NodeKind {
-    /// The word used in plans and tables.
+    /// Returns the name used in plans and tables.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::List => "list",
@@ -660,14 +661,14 @@ pub struct Item {
     pub value: Option<Value>,
 }
 
-/// Most characters of a label that is made of a value.
+/// Maximum length of a label derived from a value, in characters.
 const LABEL_CHARS_MAX: usize = 80;
 
-/// Names of fields that say what an element is called, the first one first.
+/// Object fields that can supply an element's label, in order of preference.
 const NAMING_FIELDS: [&str; 6] = ["name", "title", "label", "id", "path", "url"];
 
 impl Item {
-    /// A written-out text.
+    /// Creates an item from inline text.
     pub fn written(text: impl Into<String>) -> Self {
         Self {
             label: text.into(),
@@ -677,7 +678,7 @@ impl Item {
         }
     }
 
-    /// An element of an array.
+    /// Creates an item from an array element, deriving its label from the value.
     pub fn of_value(value: Value) -> Self {
         let named = match &value {
             Value::String(text) => text.clone(),
@@ -699,7 +700,8 @@ impl Item {
         }
     }
 
-    /// What it is called among items that were listed elsewhere: the label, cut as that of an element is.
+    /// Returns the name used to match this item with items of other lists: the label, truncated like that of an array
+    /// element.
     pub fn name(&self) -> &str {
         let mut places = self.label.char_indices();
         let end = places
@@ -708,7 +710,7 @@ impl Item {
         self.label[..end].trim()
     }
 
-    /// All that there is to say of it, where it is no document: a text as it is, anything else as JSON.
+    /// Returns the full content of an item that is not a document: a string as is, and any other value as JSON.
     pub fn text(&self) -> Cow<'_, str> {
         match &self.value {
             None => Cow::Borrowed(&self.label),

@@ -1,7 +1,7 @@
-//! Versions of artifacts as they are posted: which a frame of the journal holds, and where.
+//! Posted artifact versions and their positions in the journal.
 //!
-//! The place in the journal is the place in the subscription as well. So a subscriber keeps it with its own work and goes on
-//! behind it, whichever process it asks next; a count of versions would need a place of its own in the store.
+//! A journal position is also the subscription cursor. A subscriber can therefore store it with its own work and resume
+//! after it, from any process. A version counter is not used, because it would need separate storage.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,13 +10,13 @@ use std::sync::Arc;
 use crate::job::artifact::ArtifactVersion;
 use crate::job::event::{Frame, JobEvent};
 
-/// A place in a job's journal, written `FRAME.EVENT`. It means the same for ever; the default, `0.0`, stands before
-/// everything.
+/// A position in a job's journal, written `FRAME.EVENT`. Positions never change, and the default, `0.0`, precedes all
+/// events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Cursor {
-    /// The frame.
+    /// The frame's sequence number.
     pub frame: u64,
-    /// The event in it, from 1.
+    /// The event's index within the frame, starting at 1.
     pub event: u32,
 }
 
@@ -40,17 +40,16 @@ impl FromStr for Cursor {
     }
 }
 
-/// A version, and where it was posted. The place is also what tells a repetition from news.
+/// An artifact version and the journal position at which it was posted. The position can be used to detect duplicates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Posted {
-    /// The place; a subscription that begins behind it does not hear of this version again.
+    /// The version's position. A subscription that resumes after it does not receive this version again.
     pub cursor: Cursor,
-    /// The version.
     pub version: Arc<ArtifactVersion>,
 }
 
 impl Posted {
-    /// The versions that a frame holds, in their order.
+    /// Returns the versions posted in `frame`, in order.
     pub fn all_in(frame: &Frame) -> impl Iterator<Item = Self> {
         let seq = frame.seq;
         let numbered = (1..).zip(&frame.events);

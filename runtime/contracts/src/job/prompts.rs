@@ -1,4 +1,4 @@
-//! The version of the built-in prompts that a job runs on, and the warnings that its tasks can carry.
+//! Versions of the built-in prompts, and task warnings.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ pub enum PromptVersion {
 }
 
 impl PromptVersion {
-    /// The version of new jobs.
+    /// The version that new jobs use.
     pub const CURRENT: Self = Self::V2;
 }
 

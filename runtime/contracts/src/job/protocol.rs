@@ -1,7 +1,8 @@
-//! What a program that does a role's work and the runtime say to each other: one JSON object on each line.
+//! The protocol between the runtime and a program that runs a role: one JSON object per line.
 //!
-//! The runtime begins with a [`Begin`]. The program asks, is answered, and ends with `finish` or `fail`. What it asks is
-//! reserved, paid, recorded and replayed as with any agent; an answer comes only when nothing else is asked.
+//! The runtime first sends a [`Begin`]. The program then sends requests, receives responses, and ends with `finish` or
+//! `fail`. Its requests are reserved, charged, recorded and replayed as for any agent. The runtime responds to each
+//! request before it reads the program's next line.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::ports::tool::ToolCall;
 /// The version of this protocol.
 pub const PROTOCOL: u32 = 1;
 
-/// The line before the lessons in a system prompt.
+/// The heading that precedes the lessons in a system prompt.
 pub const LESSONS_HEADING: &str = "Lessons from similar tasks:\n";
 
 /// The first line that a program reads.
@@ -88,7 +89,7 @@ pub struct BeginTask {
     /// The conversation, if the job is a turn of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversation: Option<Arc<TurnContext>>,
-    /// The same conversation as messages for a model, ending with the new one.
+    /// The conversation as model messages, ending with the new message.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub messages: Vec<ChatMessage>,
 }
@@ -124,9 +125,10 @@ pub enum Word {
     Ask(Box<Question>),
     /// Calls a tool; the runtime responds with `result`.
     Tool(Call),
-    /// Announces work that the program does itself; the runtime responds with `run`, or with `result` if it must not run.
+    /// Announces a step that the program executes itself; the runtime responds with `run`, or with `result` if it must
+    /// not run.
     Step(OwnStep),
-    /// Reports the outcome of such work; the runtime responds with `result` once that is durable.
+    /// Reports the outcome of such a step; the runtime responds with `result` once the outcome is durable.
     Done(StepOutcome),
     /// Proposes a lesson for tasks of this kind.
     Propose(LessonAnswer),
@@ -146,10 +148,10 @@ pub enum Word {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AnsweredRequests {
-    /// The number of a model's replies that it had received when it sent its oldest unanswered model call, or else in all. Those
-    /// within `requests` are not counted.
+    /// The number of model replies that the program had received when it sent its oldest unanswered model call, or the
+    /// total if no call is unanswered. Replies within `requests` are not counted.
     pub replies: usize,
-    /// Its `step` and `tool` requests that have a `result`, as they were sent.
+    /// The run's `step` and `tool` requests that have a `result`, as they were sent.
     pub requests: Vec<Word>,
 }
 
@@ -169,10 +171,10 @@ pub struct Question {
     pub before: Vec<Earlier>,
     /// JSON Schema of the response; omit it for plain text.
     pub schema: Option<Value>,
-    /// Tools that the model may ask for. The program runs them.
+    /// Tools that the model may call. The program runs them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tools: Vec<BeginTool>,
-    /// Whether the model must, may or must not ask for a tool.
+    /// Whether the model must, may or must not call a tool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tool_choice: Option<ToolChoice>,
     /// Sampling temperature, instead of the role's.
@@ -193,14 +195,16 @@ pub struct Question {
     /// The ids of the open steps that make this call, outermost first, each followed by `/`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub within: String,
-    /// The request of a client of the model endpoint, in place of all but the output limit, `lessons` and `within`.
+    /// The raw request of a model endpoint client. It replaces all fields except the output limit, `lessons` and
+    /// `within`.
     #[schemars(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub raw: Option<Box<RawRequest>>,
 }
 
 impl Word {
-    /// Returns the text in which it names the open steps that it is made within.
+    /// Returns the path that lists the open steps enclosing this request: its `within` or `key`. Empty for other
+    /// messages.
     pub fn path(&self) -> &str {
         match self {
             Self::Ask(question) => &question.within,
@@ -210,13 +214,13 @@ impl Word {
     }
 }
 
-/// Whether the path of a request names the step with this id.
+/// Whether a request's `path` includes the step with this `id`.
 pub fn is_within(path: &str, id: &str) -> bool {
     path.match_indices('/').any(|(at, _)| path[..at].ends_with(id))
 }
 
 impl Question {
-    /// Returns the text of its latest prompt.
+    /// Returns the text of the latest user prompt, or an empty string if there is none.
     pub fn latest_prompt(&self) -> &str {
         let earlier = self.before.iter().rev().find_map(|turn| match turn {
             Earlier::Asked(text) | Earlier::Shown { text, .. } => Some(text),
@@ -225,7 +229,7 @@ impl Question {
         self.prompt.as_ref().or(earlier).map_or("", String::as_str)
     }
 
-    /// Appends lessons, one on each line, to its system prompt.
+    /// Appends `lessons`, one per line, to the system prompt under [`LESSONS_HEADING`].
     pub fn add_lessons(&mut self, lessons: &str) {
         if !lessons.is_empty() {
             self.system.extend(["\n\n", LESSONS_HEADING, lessons]);
@@ -248,14 +252,14 @@ pub enum Earlier {
     },
     /// A response from the model.
     Replied(String),
-    /// A response that asked for tools.
+    /// A response that requested tool calls.
     Called {
-        /// Its text.
+        /// The response text.
         #[serde(default)]
         text: String,
-        /// Its calls.
+        /// The tool calls.
         calls: Vec<RequestedCall>,
-        /// Its state. It is ignored: a provider gets back only what the runtime has recorded.
+        /// Provider state. It is ignored, because only state that the runtime has recorded is sent back to a provider.
         #[schemars(skip)]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         state: Option<ProviderState>,
@@ -270,7 +274,7 @@ pub enum Earlier {
 }
 
 impl From<Earlier> for Message {
-    /// The message has no provider's state, and a result no tool's name.
+    /// Drops the provider state, and leaves the tool name of a result empty.
     fn from(turn: Earlier) -> Self {
         let assistant = |text, calls: Vec<RequestedCall>| Self::Assistant {
             text,
@@ -291,11 +295,11 @@ impl From<Earlier> for Message {
     }
 }
 
-/// A tool call that a model asks for.
+/// A tool call that a model requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequestedCall {
-    /// The id that the model gave it.
+    /// The call's id, as assigned by the model.
     pub id: String,
     /// Tool name.
     pub name: String,
@@ -313,34 +317,35 @@ impl From<RequestedCall> for ToolCall {
     }
 }
 
-/// Work that a program does itself, under the job's policy and in its effect ledger.
+/// A step that a program executes itself, subject to the job's policy and recorded in its effect ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OwnStep {
-    /// The name under which rules and people know it: 1 to 64 of `A-Za-z0-9_-`.
+    /// The name used in policy rules and shown to people: 1 to 64 characters of `A-Za-z0-9_-`.
     pub name: String,
-    /// Tells it from other steps that run at the same time, such as the id of the model's call. Within other steps, it begins with
-    /// their ids, each followed by `/`.
+    /// Distinguishes the step from concurrent ones; for example, the id of the model's call. The key of a nested step
+    /// starts with the ids of the enclosing steps, each followed by `/`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// Its arguments.
+    /// The step's arguments.
     #[serde(default)]
     pub args: Map<String, Value>,
-    /// Its side effects.
+    /// The step's side effects.
     #[serde(default)]
     pub effect: StepEffect,
-    /// The reason for it, shown to an approver.
+    /// The reason for the step, shown to an approver.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// Whether a write may run again with the same `id` when its outcome is unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idempotent: bool,
-    /// The `id` of a `run` that it got under an earlier lease. The program answers that `run` with its outcome, and does not repeat it.
+    /// The `id` of a `run` received for this step under an earlier lease. The program reports the outcome of that
+    /// `run`, and does not repeat it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub started: String,
 }
 
-/// The side effects of a program's own step.
+/// The side effects of a step that a program executes itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StepEffect {
@@ -353,18 +358,18 @@ pub enum StepEffect {
     Ask,
 }
 
-/// The outcome of a program's own step.
+/// The outcome of a step that a program executed itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StepOutcome {
-    /// The `id` of its `run`.
+    /// The `id` from the step's `run` message.
     pub id: String,
-    /// Whether it succeeded. If not, it had no effect, unless `unknown` is set.
+    /// Whether the step succeeded. If not, it had no effect, unless `unknown` is set.
     pub ok: bool,
-    /// Its result, or the reason for its failure.
+    /// The step's result, or the reason for its failure.
     #[serde(default)]
     pub text: String,
-    /// Whether it failed in a way that leaves its effect unknown.
+    /// Whether the step failed in a way that leaves its effect unknown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unknown: bool,
 }
@@ -375,7 +380,7 @@ pub struct StepOutcome {
 pub struct Call {
     /// Tool name.
     pub name: String,
-    /// Tells it from other calls that are made at the same time.
+    /// Distinguishes the call from concurrent ones.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
     /// Tool arguments.
@@ -406,13 +411,13 @@ pub struct Failure {
 pub enum Answer {
     /// The model's response.
     Reply(Box<Reply>),
-    /// The order to run a step now, and to send `done` afterwards.
+    /// An instruction to run a step now and to send `done` afterwards.
     Run {
-        /// The step's id. That of a write is the same after a restart, so it can serve as an idempotency key.
+        /// The step's id. For a write it is the same after a restart, so it can serve as an idempotency key.
         id: String,
         /// The arguments to use, which an approver may have edited.
         args: Value,
-        /// Whether only `progress`, `fail` and requests within it are handled before its `done`.
+        /// Whether only `progress`, `fail` and requests nested in this step are handled until its `done`.
         exclusive: bool,
     },
     /// The result of a tool call.
@@ -442,12 +447,12 @@ pub struct Reply {
     pub whole: bool,
     /// Why the model stopped.
     pub stop: StopReason,
-    /// The tools that it asks for.
+    /// The tool calls that the model requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<RequestedCall>,
     /// The tokens that were charged.
     pub tokens: Tokens,
-    /// What the provider wants back with these calls.
+    /// Opaque state that must be sent back to the provider with these calls.
     #[schemars(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<ProviderState>,
@@ -464,7 +469,7 @@ pub struct Tokens {
     /// Input tokens.
     #[serde(rename = "in")]
     pub input: u64,
-    /// Of these, tokens read from the provider's cache.
+    /// Input tokens that were read from the provider's cache.
     pub cached: u64,
     /// Output tokens.
     #[serde(rename = "out")]
@@ -553,7 +558,7 @@ pub struct Objection {
 }
 
 impl Objection {
-    /// One that is only said in words.
+    /// Creates a violation with only a message.
     pub fn new(message: &str) -> Self {
         Self {
             message: message.to_owned(),

@@ -1,4 +1,4 @@
-//! Where a job comes from, beyond its specification: the version of its bundle, a rollout, or the job that it was forked from.
+//! A job's origin, beyond its spec: its bundle version, its rollout, and the job that it was forked from.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,15 +10,15 @@ use crate::job::child::ParentTask;
 /// The origin of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Provenance {
-    /// The version of its bundle: `NAME@NUMBER` if it was pushed, or the name under which a candidate is listed.
+    /// The bundle's version: `NAME@NUMBER` if it was pushed, or the name under which a candidate is listed.
     pub version: Option<String>,
-    /// The key under which the knowledge records what the job teaches. A rollback withdraws everything under it.
+    /// The key under which knowledge learned from this job is recorded. A rollback withdraws everything under this key.
     pub teaches_as: Option<Digest>,
-    /// Its part in a rollout.
+    /// The job's part in a rollout.
     pub trial: Option<Trial>,
-    /// The job that it was forked from.
+    /// The job that this one was forked from.
     pub fork: Option<ForkPoint>,
-    /// The task that it works on, if it is a child job.
+    /// The parent's task that this job works on, if it is a child job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ParentTask>,
 }
@@ -30,16 +30,16 @@ pub struct Trial {
     pub rollout_id: Digest,
     /// Position of the stage in which the job was submitted, starting at 0.
     pub stage: usize,
-    /// Whether it runs on the candidate.
+    /// Whether the job runs on the candidate.
     pub is_candidate: bool,
 }
 
-/// Where a fork branches off.
+/// The point at which a fork branches off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ForkPoint {
-    /// The job whose record it is served.
+    /// The job whose recorded steps the fork replays.
     pub parent: JobId,
-    /// The parent's task that runs live in any case, with everything that depends on it.
+    /// A task of the parent that always runs live, along with everything that depends on it.
     pub at: Option<TaskId>,
 }
 
@@ -49,7 +49,7 @@ pub struct ForkPoint {
 pub struct ForkRequest {
     /// A task of the parent to run live, with everything that depends on it.
     pub at: Option<TaskId>,
-    /// The bundle to run on instead of the parent's, as a job names it.
+    /// The bundle to use instead of the parent's, in the same form as in a job specification.
     pub bundle: Option<String>,
     /// The model for every worker.
     pub model: Option<ModelName>,
@@ -57,7 +57,7 @@ pub struct ForkRequest {
     pub live: bool,
 }
 
-/// Returns the name of a `fork` or a `shadow` of the job with this name.
+/// Returns the name for a copy of the job `name`. `kind` is `fork` or `shadow`.
 pub fn name_of_copy(kind: &str, name: &str) -> String {
     format!("{kind}-{name}").chars().take(NAME_CHARS_MAX).collect()
 }

@@ -1,8 +1,8 @@
-//! A request to a model as a step's record keeps it: whole once, and then what each further one adds.
+//! The journaled form of model requests: the first is stored in full, and later ones as deltas.
 //!
-//! An agent with tools asks again and again, each time with the whole conversation. Kept as it stands, a loop of n steps
-//! would write n conversations; kept like this it writes one. The matter of a request is not kept: it says the same as
-//! the prompt, for providers that read no words.
+//! An agent with tools sends the whole conversation with every request. Storing each request in full would write n
+//! conversations for a loop of n steps, while deltas write one. A request's `data` is not stored, because it only
+//! repeats the prompt for providers that do not read text.
 
 use std::sync::Arc;
 
@@ -20,48 +20,49 @@ use crate::ports::model::{
 };
 use crate::ports::tool::{ToolOutput, ToolSpec};
 
-/// The body of a recorded request.
+/// The stored form of a model request.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(untagged)]
 pub enum KeptRequest {
-    /// What it adds to an earlier one.
+    /// A delta against an earlier request.
     Added(Addition),
-    /// All that its chains do not hold.
+    /// A request whose large parts are stored in chains.
     Chained(Box<ChainedRequest>),
-    /// All of it.
+    /// A complete request.
     Whole(Box<ModelRequest>),
 }
 
-/// What a request adds to an earlier one.
+/// The difference between a request and an earlier one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Addition {
-    /// The body of that one.
+    /// Digest of the earlier request's blob.
     pub after: Digest,
-    /// How many of its messages or items stand, from the first on.
+    /// Number of leading messages or items retained from the earlier request.
     pub kept: usize,
-    /// The messages that follow them.
+    /// The messages that follow the retained ones.
     pub messages: Vec<Message>,
-    /// The protocol and the items that follow them, in a call of the model endpoint.
+    /// For a model endpoint call: the protocol, and the items that follow the retained ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raw: Option<(ModelApi, Vec<String>)>,
-    /// The digest of the whole request, by which a program's is replayed.
+    /// Digest of the complete request, used to match a program's request on replay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<Digest>,
-    /// The tool results that were cut out of its items, in the order of the cuts.
+    /// Tool results that were removed from the items, in order of removal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quotes: Vec<Quote>,
 }
 
-/// The place in an item at which it repeats the result of an earlier step of its task.
+/// The position at which an item repeats the result of an earlier step of the same task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quote {
     item: usize,
     at: usize,
-    /// The body of that result.
+    /// Digest of that result's blob.
     output: Digest,
 }
 
-/// Returns a tool's result as it stands within a JSON string. A worker's step has a text as JSON already.
+/// Returns a tool's result escaped as inside a JSON string. Text that is already a JSON string, as from a worker's
+/// step, is decoded first.
 fn quotable(output: &ToolOutput) -> String {
     let text = serde_json::from_str(&output.text).unwrap_or_else(|_| output.text.clone());
     let json = serde_json::Value::String(text).to_string();
@@ -71,20 +72,21 @@ fn quotable(output: &ToolOutput) -> String {
 /// A request that shares its conversation with other jobs, and whose large parts are stored in [chains](super::chain).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChainedRequest {
-    /// The chain whose one text is its fields, such as its tools.
+    /// The chain whose only text is the raw request's fields, such as its tools.
     pub fields: Option<Digest>,
-    /// The chain of its first items.
+    /// The chain of the raw request's leading items.
     pub items: Option<Digest>,
     /// The request without these parts.
     pub rest: ModelRequest,
-    /// The digest of the whole request as its client sent it, by which it is replayed.
+    /// Digest of the complete request as the client sent it, used to match it on replay.
     pub whole: Digest,
 }
 
-/// Returns the blob with a digest.
+/// A function that loads a blob by its digest.
 pub type LoadBlob<'a> = dyn Fn(Digest) -> BoxFuture<'a, Result<Blob, UserError>> + Sync + 'a;
 
-/// Reads a recorded request whole. `known` may return a request that was read before, which this one may add to.
+/// Reconstructs a complete request from its stored form. `known` may supply a request that was already read, so that a
+/// delta against it needs no further loads.
 pub async fn read_request(
     body: Digest,
     load: &LoadBlob<'_>,
@@ -134,7 +136,8 @@ async fn texts_of(load: &LoadBlob<'_>, mut last: Option<Digest>) -> Result<Vec<S
 }
 
 impl ChainedRequest {
-    /// Splits a call of the model endpoint whose `raw` is given apart, and returns it with all its links.
+    /// Splits a model endpoint call, whose `raw` request is passed separately, into chains. Returns the chained request
+    /// and the blobs of all links.
     pub fn of(
         request: &ModelRequest,
         raw: &RawRequest,
@@ -162,7 +165,7 @@ impl ChainedRequest {
         Ok((chained, [of_fields, of_items].concat()))
     }
 
-    /// Returns the whole request.
+    /// Loads the chains and returns the complete request.
     pub async fn read(mut self, load: &LoadBlob<'_>) -> Result<ModelRequest, UserError> {
         if let Some(raw) = self.rest.raw.as_mut().map(Arc::make_mut) {
             raw.fields.extend(texts_of(load, self.fields).await?);
@@ -195,7 +198,8 @@ struct WholeRaw<'a> {
 }
 
 impl KeptRequest {
-    /// The JSON that is kept of a request; `before` is the request before it with its own body's address.
+    /// Serializes a request to JSON for storage, as a delta against `before` if possible. `before` is the digest of the
+    /// previous request's blob, and that request.
     pub fn body(
         request: &ModelRequest,
         before: Option<(Digest, &ModelRequest)>,
@@ -222,7 +226,8 @@ impl KeptRequest {
 }
 
 impl Addition {
-    /// Returns what a request adds to an earlier one, if nothing but their conversations differ.
+    /// Returns the delta between `request` and an earlier request, or `None` if they differ in more than their
+    /// conversations.
     pub fn of(request: &ModelRequest, (after, before): (Digest, &ModelRequest)) -> Option<Self> {
         let kept = shared_turns(request, before)?;
         let raw = request.raw.as_ref();
@@ -236,7 +241,7 @@ impl Addition {
         })
     }
 
-    /// Cuts a recorded tool result out of the first item that repeats it.
+    /// Replaces the first occurrence of a recorded tool result in the items with a reference to its blob, `body`.
     pub fn quote(&mut self, body: Digest, output: &ToolOutput) {
         let Some((_, items)) = &mut self.raw else { return };
         let text = quotable(output);
@@ -251,7 +256,7 @@ impl Addition {
         }
     }
 
-    /// Returns it with the results that were cut out.
+    /// Restores the tool results that [`Self::quote`] removed.
     pub async fn unquoted(mut self, load: &LoadBlob<'_>) -> Result<Self, UserError> {
         while let Some(Quote { item, at, output }) = self.quotes.pop() {
             let text = quotable(&decoded(load, output).await?);
@@ -263,7 +268,7 @@ impl Addition {
         Ok(self)
     }
 
-    /// Returns a request that has nothing but the added turns.
+    /// Converts the delta into a request that contains only the added turns.
     pub fn alone(self) -> ModelRequest {
         let raw = self.raw.map(|(api, items)| RawRequest {
             api,
@@ -280,7 +285,7 @@ impl Addition {
         }
     }
 
-    /// Returns the whole request, from the one that it adds to; nothing where that has too few turns.
+    /// Applies the delta to `earlier` and returns the complete request, or `None` if `earlier` has too few turns.
     pub fn added_to(self, mut earlier: ModelRequest) -> Option<ModelRequest> {
         if self.kept > earlier.turns() {
             return None;
@@ -296,7 +301,8 @@ impl Addition {
     }
 }
 
-/// Returns the number of turns with which two requests begin alike, if nothing but their conversations differ.
+/// Returns the number of leading turns that two requests share, or `None` if they differ in more than their
+/// conversations.
 pub fn shared_turns(one: &ModelRequest, other: &ModelRequest) -> Option<usize> {
     fn shared<T: PartialEq>(one: &[T], other: &[T]) -> usize {
         one.iter()

@@ -1,7 +1,8 @@
 //! Jobs that run a role on each row of a table.
 //!
-//! The table is stored with the job, whose plan is one map. Its items are the rows or, in a large table, batches of them, each of
-//! which is a child job with a map over its rows. The output is not stored: it is read from the table and the tasks.
+//! The table is stored with the job, whose plan is a single map. The map's items are the rows or, for a large table,
+//! batches of rows, each of which runs as a child job that maps over its rows. The output is not stored; it is
+//! assembled from the table and the tasks when it is read.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -19,7 +20,7 @@ use crate::job::table::{Cell, TableFormat, TableHeader, TableRow};
 use crate::job::task::TaskStatus;
 use crate::job::trouble::FailedTask;
 
-/// The name of the plan's node.
+/// The id of the plan's only node.
 pub const ROWS_NODE: &str = "rows";
 
 /// A table whose rows are the job's work.
@@ -44,18 +45,18 @@ pub struct RowsSpec {
     pub sample: Option<u64>,
     /// The format of the output. Default: the input's.
     pub format: Option<TableFormat>,
-    /// Whether to run rows again whose result an earlier job has.
+    /// Whether to rerun rows for which an earlier job already has a result.
     pub fresh: bool,
-    /// The table as it was read at submission, whatever a file says.
+    /// The table as read at submission. Any value in a job file is ignored.
     #[schemars(skip)]
     pub table: Option<Arc<StoredTable>>,
 }
 
 impl RowsSpec {
-    /// The message for a role that is meant for rows, but lacks their front matter.
+    /// The error message for a role that runs on rows but has no `fields` in its front matter.
     pub const NEEDS_FIELDS: &str = "the role of a table needs `fields` under `anthill` in its front matter: write `anthill: {fields: {answer: string}}` between two `---` lines";
 
-    /// Returns the message for rows that would call a tool that writes, and have no key.
+    /// Returns the error message for a table without a key column whose role calls a tool that writes.
     pub fn needs_key(tool: &str) -> String {
         format!(
             "`{tool}` writes, so a second run must recognize each row: name the column that identifies it with `--key COLUMN`, or `rows.key` in the job"
@@ -105,43 +106,42 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer.deserialize_any(Forms)
 }
 
-/// A job's table.
+/// A job's table, stored in batches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredTable {
-    /// Its columns.
     pub layout: RowLayout,
-    /// The body of each batch, and its number of rows.
+    /// The blob digest and row count of each batch.
     pub batches: Vec<(Digest, u64)>,
     /// The number of rows in the file. A sample has fewer.
     pub rows_in_file: u64,
-    /// The size of the cells that agents get.
+    /// Total size of the cells that are shown to agents.
     pub shown_bytes: u64,
-    /// The hash of all that a result depends on besides its row and model; `None` if results are not reused.
+    /// A hash of everything that a result depends on besides its row and model; `None` if results are not reused.
     pub context: Option<Digest>,
-    /// Where the rows run.
     pub placement: RowPlacement,
 }
 
 impl StoredTable {
-    /// Returns the number of rows.
+    /// Returns the total number of rows in all batches.
     pub fn rows(&self) -> u64 {
         self.batches.iter().map(|(_, rows)| rows).sum()
     }
 }
 
-/// The place where a table's rows run.
+/// The job or jobs in which a table's rows run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowPlacement {
     /// In the job itself.
     Own,
-    /// In one child job for each batch.
+    /// In one child job per batch.
     Children,
-    /// In the job itself, which is such a child.
+    /// In the job itself, which is the child job for one batch.
     Batch {
-        /// The earlier children for the batch. It has only the rows that succeeded in none of them.
+        /// Earlier child jobs for this batch. This job runs only the rows that succeeded in none of them.
         earlier: Vec<JobId>,
-        /// The number of first rows whose failure pauses it; 0 if rows have succeeded elsewhere.
+        /// The job pauses if this many of its first rows fail. 0 disables the check, because rows have succeeded
+        /// elsewhere.
         failures_max: usize,
     },
 }
@@ -151,11 +151,11 @@ pub enum RowPlacement {
 pub struct RowLayout {
     /// The input's columns.
     pub header: TableHeader,
-    /// The columns that the agent gets: the name that it knows, and the position.
+    /// The columns shown to the agent, each as the name that the agent sees and the column's position.
     pub shown: Vec<(String, usize)>,
     /// The position of the key column.
     pub key: Option<usize>,
-    /// The position of the scored field, and that of the column with its expected values.
+    /// The positions of the scored field and of the column with its expected values.
     pub expected: Option<(usize, usize)>,
     /// The fields of an answer.
     pub fields: Vec<OutputField>,
@@ -164,14 +164,14 @@ pub struct RowLayout {
 /// A part of an answer that becomes a column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OutputField {
-    /// Its key; null for the whole answer.
+    /// The field's key in the answer; null for the whole answer.
     pub key: Option<String>,
-    /// Its allowed values, if they are listed.
+    /// The allowed values, if they are listed.
     pub choices: Vec<String>,
 }
 
 impl OutputField {
-    /// Returns its name.
+    /// Returns the column name: the field's key, or `output` for the whole answer.
     pub fn name(&self) -> &str {
         self.key.as_deref().unwrap_or("output")
     }
@@ -191,7 +191,7 @@ impl RowLayout {
         )
     }
 
-    /// Returns the names of the output's columns. A new one whose name is taken gets a prefix.
+    /// Returns the output's column names. An added column whose name is already taken is prefixed with `anthill_`.
     pub fn names(&self) -> Vec<String> {
         let mut names: Vec<String> = self
             .header
@@ -251,24 +251,24 @@ pub struct BatchResults {
 /// A row with its result so far.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RowResult {
-    /// Its key, or `row N`.
+    /// The row's key, or `row N`.
     pub label: String,
     /// A cell for each input column.
     pub cells: Vec<Cell>,
     /// A cell for each field.
     pub output: Vec<Cell>,
-    /// The state of its task.
+    /// The status of the row's task.
     pub status: TaskStatus,
-    /// The cause of its failure, or why it is incomplete although its task has succeeded.
+    /// The cause of the row's failure, or the reason it is incomplete although its task succeeded.
     pub error: Option<String>,
-    /// Whether it has the expected value; null if it has not ended, or nothing is expected.
+    /// Whether the result matches the expected value; null if the row has not finished or has no expected value.
     pub correct: Option<bool>,
     /// The job and task that did the work: a child job, or an earlier job if it was reused.
     pub task: Option<(JobId, TaskId)>,
 }
 
 impl RowResult {
-    /// Whether it has an answer, although a part of its work has failed or was not done.
+    /// Whether the row has an answer even though part of its work failed or was not done.
     pub fn is_incomplete(&self) -> bool {
         self.status == TaskStatus::Succeeded && self.error.is_some()
     }
@@ -277,23 +277,23 @@ impl RowResult {
 /// The progress of a child job's rows, as its parent records it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchProgress {
-    /// Its rows by state.
+    /// Row counts by state.
     pub counts: RowCounts,
     /// The cost that reuse has saved.
     pub saved: Amount,
-    /// The number and the sum of its scores: with lessons, in the control group, and without knowledge.
+    /// The count and sum of the scores in each group: with lessons, in the control group, and without knowledge.
     pub scores: [(u64, u64); 3],
     /// The first rows that failed.
     pub failures: Vec<FailedTask>,
 }
 
-/// Numbers of rows that have ended.
+/// Counts of finished rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RowCounts {
-    /// Those that have succeeded.
+    /// Rows that succeeded.
     pub succeeded: u64,
-    /// Those of them that were reused.
+    /// Successful rows whose result was reused.
     pub reused: u64,
-    /// Those that have failed.
+    /// Rows that failed.
     pub failed: u64,
 }

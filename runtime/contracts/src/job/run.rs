@@ -1,7 +1,7 @@
-//! A run of a job as its watchers hear of it: every durable frame, pieces of answers, and how the run ended.
+//! Updates that the watchers of a job run receive: durable frames, streamed model output, and the run's outcome.
 //!
-//! A job may have several runs: each begins with a lead and ends when the job ends or pauses. What a watcher hears is the
-//! same in the process of the job, beside it and over the network.
+//! A job may have several runs. Each starts with a lead and lasts until the job ends or pauses. Watchers receive the
+//! same updates in the job's process, in another local process and over the network.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -34,7 +34,7 @@ pub struct JobEnd {
 }
 
 impl JobEnd {
-    /// The end that the journal tells.
+    /// Returns the outcome that the job's journal records.
     pub fn told_by(job: &JobState) -> Self {
         Self {
             status: job.status,
@@ -45,7 +45,7 @@ impl JobEnd {
         }
     }
 
-    /// The end of a run that the journal does not tell: the job stays open.
+    /// Returns the outcome of a run that stopped with an error that is not in the journal. The job remains open.
     pub fn broken(problem: UserError) -> Self {
         Self {
             status: JobStatus::Running,
@@ -56,7 +56,7 @@ impl JobEnd {
         }
     }
 
-    /// The end as callers elsewhere may read it; see [`UserError::for_callers`].
+    /// Redacts the error, if any, for remote callers. See [`UserError::for_callers`].
     #[must_use]
     pub fn for_callers(self) -> Self {
         match self.problem {
@@ -66,7 +66,7 @@ impl JobEnd {
     }
 }
 
-/// A frame as all watchers of its job are handed it: what one of them has had it encoded to, the others find encoded.
+/// A frame shared by all watchers of a job. It caches its encoding, so that the other watchers can reuse it.
 #[derive(Debug)]
 pub struct SharedFrame {
     frame: Frame,
@@ -74,8 +74,9 @@ pub struct SharedFrame {
 }
 
 impl SharedFrame {
-    /// The frame in the one form in which it is sent to watchers elsewhere. Two that ask first at the same moment may both
-    /// encode it.
+    /// Returns the frame's wire encoding for remote watchers, calling `encode` if it is not cached yet.
+    ///
+    /// All callers must use the same encoding. Concurrent first calls may each run `encode`.
     pub fn encoded<E>(&self, encode: impl FnOnce(&Frame) -> Result<Vec<u8>, E>) -> Result<Arc<[u8]>, E> {
         if let Some(known) = self.encoded.get() {
             return Ok(Arc::clone(known));
@@ -102,23 +103,18 @@ impl Deref for SharedFrame {
     }
 }
 
-/// What a watcher hears.
+/// An update sent to the watchers of a job.
 #[derive(Debug, Clone)]
 pub enum JobUpdate {
-    /// A frame is durable.
+    /// A frame became durable.
     Events(Arc<SharedFrame>),
-    /// A piece of an answer.
-    Live {
-        /// The task.
-        task_id: TaskId,
-        /// The piece.
-        delta: ModelDelta,
-    },
-    /// The daemon cannot go on with the job now; it does so by itself when this has passed.
+    /// A streamed fragment of a model's response.
+    Live { task_id: TaskId, delta: ModelDelta },
+    /// The daemon cannot continue the job right now, and resumes it automatically once the cause has cleared.
     Delayed {
-        /// What keeps it from that, for people.
+        /// Human-readable cause of the delay.
         why: String,
     },
-    /// The run has ended; nothing follows.
+    /// The run ended. This is the last update.
     Ended(JobEnd),
 }

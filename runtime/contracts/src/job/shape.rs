@@ -1,6 +1,7 @@
-//! Shapes of a plan node: several attempts, a debate, or a role that is found by what it can do.
+//! Plan node shapes: several attempts, a debate, or a role selected by capability.
 //!
-//! The lead adds the attempts and statements to the plan as it needs them, each as an ordinary node marked with its [`Part`].
+//! The lead adds attempts and debate statements to the plan on demand, each as an ordinary node marked with its
+//! [`Part`].
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ pub const SPEAKERS_MAX: usize = 8;
 /// The value of `compare` that selects the last line of a text.
 pub const LAST_LINE: &str = "last_line";
 
-/// The built-in contract of a judge that selects an answer instead of writing one.
+/// The built-in contract for a judge that selects an answer instead of writing one.
 pub const SELECTION: &str = "selection";
 
 /// Independent attempts at a node's task, under the node's budget.
@@ -53,7 +54,7 @@ pub struct Width {
 }
 
 impl Width {
-    /// Returns a width with all defaults.
+    /// Creates a width with all optional settings at their defaults.
     pub const fn new(n: u32, select: Selector) -> Self {
         Self {
             n,
@@ -112,7 +113,7 @@ const fn two() -> u32 {
 }
 
 impl Debate {
-    /// Returns a debate with all defaults.
+    /// Creates a debate with all optional settings at their defaults.
     pub const fn new(with: Vec<String>) -> Self {
         Self {
             with,
@@ -136,7 +137,7 @@ pub enum DebateForm {
 }
 
 impl DebateForm {
-    /// The word used in plans.
+    /// Returns the name used in plans.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Agents => "agents",
@@ -183,7 +184,7 @@ pub struct Card {
     pub version: Option<String>,
     /// Keywords.
     pub tags: Vec<String>,
-    /// Tools that a program or worker has of its own.
+    /// Tools that a program or worker provides itself.
     pub tools: Vec<String>,
     /// Cost of a task in US dollars, apart from the model calls that anthill records.
     pub cost: Option<Usd>,
@@ -248,7 +249,8 @@ pub enum Part {
 }
 
 impl Part {
-    /// Returns a number that tells it from siblings with the same prompt, which must not share a cached answer.
+    /// Returns a number that distinguishes this node from siblings with the same prompt, which must not share a cached
+    /// answer.
     pub const fn sample(&self) -> u32 {
         match self {
             Self::Attempt { number, .. } | Self::Statement { speaker: number, .. } => *number,
@@ -260,9 +262,9 @@ impl Part {
 /// The decision that ends a node with `width` or `debate`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Selection {
-    /// The task whose output is the result; null if all distinct answers are.
+    /// The task whose output is the result; null if the result is the list of all distinct answers.
     pub winner: Option<TaskId>,
-    /// The tasks with equal answers, the largest group first.
+    /// The tasks grouped by equal answers, the largest group first.
     pub distinct: Vec<Vec<TaskId>>,
     /// Human-readable reason.
     pub why: String,

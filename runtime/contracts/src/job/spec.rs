@@ -1,7 +1,7 @@
-//! The job spec: what people write, as TOML or JSON.
+//! The job spec, which users write in TOML or JSON.
 //!
-//! Unknown keys are errors, so that a typo in a budget cannot turn into no budget. Relative paths are taken from
-//! the folder of the spec's file; the reader of that file makes them absolute before the job is submitted.
+//! Unknown keys are errors, so a typo in a budget cannot silently remove the limit. Relative paths are resolved against
+//! the directory of the spec file; the code that reads the file makes them absolute before the job is submitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -73,17 +73,18 @@ pub struct JobSpec {
     /// it has one.
     #[serde(default)]
     pub params: Map<String, Value>,
-    /// The caller for whom a daemon has taken the job in; `None` for a job that a command carries out itself. The daemon
-    /// writes it down, whatever a file says, and goes on with such jobs when it starts again. Written also where it is
-    /// nothing: in a journal, where fields have no names, it holds the place of what follows.
+    /// The caller for whom a daemon accepted the job; `None` for a job that a command runs itself. The daemon sets it,
+    /// overriding any value in a job file, and resumes such jobs when it restarts. It is serialized even if `None`,
+    /// because the journal encodes fields by position.
     #[serde(default)]
     #[schemars(skip)]
     pub submitter: Option<String>,
-    /// The span that has asked for the job: the header or the variable `traceparent` of its submitter, whatever a file says.
+    /// The span that submitted the job, from the submitter's `traceparent` header or environment variable. Any value in
+    /// a job file is ignored.
     #[serde(default)]
     #[schemars(skip)]
     pub trace: Option<TraceParent>,
-    /// Whether writes are only recorded, and never executed. A draft asks no approver and uses no knowledge.
+    /// Whether writes are only recorded, and never executed. A draft requests no approvals and uses no knowledge.
     // Always serialized: the journal finds later fields by position.
     #[serde(default)]
     pub draft: bool,
@@ -95,20 +96,20 @@ pub struct JobSpec {
     #[serde(default, deserialize_with = "rows::deserialize")]
     #[schemars(with = "Option<rows::RowsForm>")]
     pub rows: Option<Box<RowsSpec>>,
-    /// The conversation of which the job is a turn.
+    /// The conversation, if the job is one of its turns.
     #[schemars(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversation: Option<Arc<TurnContext>>,
-    /// The end user on whose behalf it runs, by which it can be listed and erased.
+    /// The end user on whose behalf the job runs. Jobs can be listed and erased by user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Up to 32 names with text, by which it can be listed.
+    /// Up to 32 key-value pairs by which the job can be listed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }
 
 impl JobSpec {
-    /// Returns the oldest format that can hold it.
+    /// Returns the oldest event format that can encode this spec.
     pub fn format(&self) -> u8 {
         if self.user.is_some() || !self.labels.is_empty() {
             return LABELS_FORMAT;
@@ -116,37 +117,40 @@ impl JobSpec {
         BASE_FORMAT
     }
 
-    /// Returns its own end user, or that of its conversation.
+    /// Returns the job's `user`, or else the user of its conversation.
     pub fn end_user(&self) -> Option<&String> {
         self.user
             .as_ref()
             .or_else(|| self.conversation.as_ref()?.user.as_ref())
     }
 
-    /// Whether its text may become a lesson. That of an end user needs the operator's consent.
+    /// Whether the job's text may become a lesson. For a conversation with an end user, this requires the operator's
+    /// consent.
     pub fn may_teach(&self) -> bool {
         self.conversation.as_ref().is_none_or(|context| context.teaches)
     }
 
-    /// Whether it may hold an end user's words, which no lesson may repeat without consent.
+    /// Whether the job may contain an end user's text, which no lesson may repeat without consent.
     pub fn is_personal(&self) -> bool {
         self.conversation
             .as_ref()
             .map_or(self.user.is_some(), |context| !context.teaches)
     }
 
-    /// Whether a lesson may quote its tasks, results and errors: they are not personal, and stay in the tenant.
+    /// Whether a lesson may quote the job's tasks, results and errors. This requires that the job is not personal and
+    /// that its lessons stay within the tenant.
     pub fn may_be_quoted(&self) -> bool {
         !self.is_personal() && self.knowledge.share <= Visibility::Tenant
     }
 
-    /// The label of a new job that may have run between a backup and its restore. Its writes need approval.
+    /// The label of a new job that may already have run between a backup and its restore. Writes of such a job need
+    /// approval.
     pub const RESTORED_LABEL: &'static str = "anthill-restored";
 
-    /// Maximum size of a goal that a model of anthill's own agents or a program reads.
+    /// Maximum size of a goal that is read by a program or by the model of a built-in agent.
     pub const GOAL_BYTES_MAX: usize = 8 * 1024;
 
-    /// The same for a job whose roles are all run by workers.
+    /// Maximum size of the goal of a job whose roles are all run by SDK workers.
     pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 
     /// Returns the table of a submitted job with `rows`.
@@ -161,13 +165,13 @@ impl JobSpec {
         self.routing.job_model_only = true;
     }
 
-    /// Returns as much of the goal as lists show and the knowledge compares.
+    /// Returns the goal truncated to [`Self::GOAL_BYTES_MAX`], as shown in lists and compared by the knowledge base.
     pub fn short_goal(&self) -> &str {
         &self.goal[..self.goal.floor_char_boundary(Self::GOAL_BYTES_MAX)]
     }
 
-    /// The models between which the workers of a role are routed: those that the role names, else those of the job.
-    /// Without any they take the job's `model`.
+    /// Returns the models among which a role's workers are routed: the role's list, or else the job's. If the result is
+    /// empty, workers use the job's `model`.
     pub fn models_of<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a [ModelName] {
         if self.routing.job_model_only {
             return &[];
@@ -176,8 +180,8 @@ impl JobSpec {
         own.filter(|own| !own.is_empty()).unwrap_or(&self.routing.models)
     }
 
-    /// The model of a worker for which nothing else was chosen: the job's own where there is no choice or the list has it,
-    /// else the first of the list.
+    /// Returns the model that a worker uses if no other was chosen: the job's `model` if the routing list is empty or
+    /// contains it, and otherwise the first model on the list.
     pub fn usual_model<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a ModelName {
         let models = self.models_of(role);
         match models.first() {
@@ -186,7 +190,7 @@ impl JobSpec {
         }
     }
 
-    /// Every model that workers in these roles may be given, and the job's own.
+    /// Returns all models that workers in these roles may use, including the job's `model`.
     pub fn models<'a>(
         &'a self,
         roles: impl IntoIterator<Item = &'a Arc<RoleSpec>>,
@@ -198,7 +202,7 @@ impl JobSpec {
             .collect()
     }
 
-    /// Everything that the roles are told beside the goal and the inputs.
+    /// Returns `params` merged with its alias `output`. `params` takes precedence.
     pub fn all_params(&self) -> Map<String, Value> {
         let older = self
             .output
@@ -208,14 +212,14 @@ impl JobSpec {
         self.params.clone().into_iter().chain(older).collect()
     }
 
-    /// What is known beforehand of a document.
+    /// Returns the quotes expected from the document at `path`, according to `review.answers`.
     pub fn known_of<'a>(&'a self, path: Option<&'a str>) -> impl Iterator<Item = &'a String> {
         let answers = self.review.answers.iter();
         let of_document = answers.filter(move |answer| Some(answer.document.as_str()) == path);
         of_document.flat_map(|answer| &answer.quotes)
     }
 
-    /// Who says how good the work on a document is: a test where answers are known, else a program that compares.
+    /// Returns the class of evidence for work on a document: a test if it has known answers, and otherwise a verifier.
     pub fn judge_of(&self, path: Option<&str>) -> EvidenceClass {
         match self.known_of(path).next() {
             Some(_) => EvidenceClass::Test,
@@ -223,7 +227,7 @@ impl JobSpec {
         }
     }
 
-    /// The job as a worker of this model sees it: all that follows from the job's model follows from this one.
+    /// Returns a copy with `model` as the job's model, so that everything derived from the job's model uses it.
     #[must_use]
     pub fn with_model(&self, model: ModelName) -> Self {
         Self {
@@ -233,7 +237,7 @@ impl JobSpec {
     }
 }
 
-/// Journals of older versions hold four numbers here, in this order.
+/// Deserializes `output`. Journals from older versions store it as four numbers, in the order of `NAMES`.
 fn older_params<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Map<String, Value>, D::Error> {
     const NAMES: [&str; 4] = [
         "sections_max",
@@ -301,7 +305,7 @@ pub struct InputSpec {
 }
 
 impl InputSpec {
-    /// Returns the input with all files at a path.
+    /// Creates an input that includes all files at `path`.
     pub const fn whole(path: PathBuf) -> Self {
         Self {
             path,
@@ -336,7 +340,7 @@ pub struct KnownAnswer {
 }
 
 impl ReviewSpec {
-    /// Most rounds that a spec may ask for.
+    /// Maximum value of `rounds`.
     pub const ROUNDS_MAX: u32 = 8;
 }
 
@@ -384,21 +388,23 @@ pub struct WorkSpec {
     pub temperature: Option<Temperature>,
     /// Tool choice for roles that set none. `required` and a tool's name apply to a task's first request. Default: `auto`.
     pub tool_choice: Option<ToolChoice>,
-    /// How long a model's answer is reused for an identical request of the same tenant, such as `1h`. Default: never.
+    /// Time for which a model's answer is reused for an identical request of the same tenant, such as `1h`. Default: no
+    /// reuse.
     pub cache: Option<Millis>,
     /// Whether the job was submitted without `answer_tokens_max`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schemars(skip)]
     pub default_answer_limit: bool,
-    /// The same until the job is submitted.
+    /// Whether the job's author omitted `answer_tokens_max`. Only used until the job is submitted.
     #[serde(skip)]
     pub omits_answer_limit: Omission,
-    /// Whether the job's author left `steps_per_task_max` out. JSON and TOML keep that until the job is submitted.
+    /// Whether the job's author omitted `steps_per_task_max`. JSON and TOML preserve the omission until the job is
+    /// submitted.
     #[serde(skip)]
     pub omits_steps: Omission,
 }
 
-/// Whether a value was left out. It takes no part in comparisons, because journals do not store it.
+/// A flag that records whether a value was omitted. All instances compare equal, because journals do not store it.
 #[derive(Debug, Clone, Copy, Default, Eq)]
 pub struct Omission(bool);
 
@@ -408,7 +414,7 @@ impl PartialEq for Omission {
     }
 }
 
-/// The number that stands for an omitted one while a `WorkSpec` is read or written.
+/// Returns the sentinel for an omitted number while a `WorkSpec` is serialized or deserialized.
 const fn omitted() -> u32 {
     u32::MAX
 }
@@ -447,18 +453,19 @@ impl Serialize for WorkSpec {
 }
 
 impl WorkSpec {
-    /// The default of `steps_per_task_max`.
+    /// Default for `steps_per_task_max`.
     const STEPS_OF_MODELS: u32 = 24;
 
-    /// The same for the agents of workers, which have limits of their own.
+    /// Default for `steps_per_task_max` if SDK workers run all roles, because their agents have their own limits.
     const STEPS_OF_WORKERS: u32 = 1000;
 
-    /// Whether nobody has set `steps_per_task_max` yet.
+    /// Whether `steps_per_task_max` is still unset.
     pub const fn has_open_steps(&self) -> bool {
         self.omits_steps.0 && self.steps_per_task_max == Self::STEPS_OF_MODELS
     }
 
-    /// Sets `steps_per_task_max` to its default, unless it is set, and records whether `answer_tokens_max` is.
+    /// Resolves omitted settings at submission: applies the default for `steps_per_task_max` if it is unset, and
+    /// records whether `answer_tokens_max` was omitted.
     pub const fn settle_steps(&mut self, is_for_workers: bool) {
         if is_for_workers && self.has_open_steps() {
             self.steps_per_task_max = Self::STEPS_OF_WORKERS;
@@ -468,7 +475,7 @@ impl WorkSpec {
         self.omits_answer_limit = Omission(false);
     }
 
-    /// The last priority.
+    /// The largest `priority` value, which is the lowest priority.
     pub const PRIORITY_MAX: u8 = 5;
 
     /// Returns the job's settings for model requests.
@@ -485,13 +492,13 @@ impl WorkSpec {
 impl WorkSpec {
     const ANSWER_TOKENS: u32 = 16_000;
 
-    /// Whether nobody has set `answer_tokens_max`, so that an agent keeps a limit of its own.
+    /// Whether `answer_tokens_max` is unset, in which case an agent may use its own limit.
     pub const fn has_default_answer_limit(&self) -> bool {
         (self.omits_answer_limit.0 || self.default_answer_limit)
             && self.answer_tokens_max == Self::ANSWER_TOKENS
     }
 
-    /// The highest `answer_tokens_max`.
+    /// Maximum value of `answer_tokens_max`.
     pub const ANSWER_TOKENS_MAX: u32 = 200_000;
 }
 
@@ -566,26 +573,28 @@ pub struct RoutingSpec {
 }
 
 impl RoutingSpec {
-    /// Most candidates.
+    /// Maximum number of candidate models.
     pub const MODELS_MAX: usize = 8;
 
-    /// Whether there is anything to choose.
+    /// Whether routing is enabled, that is, `models` is not empty.
     pub fn is_on(&self) -> bool {
         !self.models.is_empty()
     }
 }
 
-/// A share of success in thousandths; people write a fraction (`0.8`), the journal holds the integer.
+/// A success rate in thousandths.
+///
+/// Human-readable formats serialize it as a fraction (`0.8`); the journal stores the integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Quality(pub u16);
 
 impl Quality {
-    /// The share, 0 to 1.
+    /// Returns the rate as a fraction from 0 to 1.
     pub fn share(self) -> f64 {
         f64::from(self.0) / 1000.0
     }
 
-    /// The nearest thousandths; `None` for what is no share.
+    /// Converts a fraction, rounding to the nearest thousandth. Returns `None` if it is not between 0 and 1.
     pub fn from_share(share: f64) -> Option<Self> {
         if !(0.0..=1.0).contains(&share) {
             return None;
@@ -637,7 +646,8 @@ impl JsonSchema for Quality {
     }
 }
 
-/// A reach as people write it: one word, where the journal's own form would be a table for a group.
+/// Serializes a `Visibility` as a single string such as `group:3`, because its default form would be a table for a
+/// group.
 mod share_text {
     use serde::{Deserialize, Deserializer, Serializer, de};
 

@@ -1,9 +1,10 @@
-//! Where a job stands: the one fold of its journal.
+//! The state of a job, computed by folding its journal.
 //!
-//! The lead keeps one while it runs and makes the same one again when it resumes; the projections and the progress view
-//! read theirs. So an event means the same everywhere, and a new one is taught here and nowhere else. The fold takes no
-//! clock, draws no number and never fails: an event that does not fit is a defect of its writer, which
-//! [`JobState::check`] finds, and a damaged journal stops no reader.
+//! The lead maintains a [`JobState`] while it runs and rebuilds it when it resumes. Projections and the progress view
+//! use the same fold, so an event means the same everywhere, and a new event needs handling only here.
+//!
+//! The fold uses no clock or randomness and never fails, so a damaged journal cannot stop a reader. An inconsistent
+//! event is a bug in its writer, which [`JobState::check`] detects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,72 +68,70 @@ mod waits;
 mod warnings;
 mod workspace;
 
-/// The name under which the planning task is listed; no node of a plan may have it.
+/// The node name under which the planning task is listed. Plan nodes may not use it.
 pub const PLANNING: &str = "#plan";
 
-/// The name under which the tasks of a compensation are listed.
+/// The node name under which compensation tasks are listed.
 pub const UNDOING: &str = "#undo";
 
-/// The fold of a job's journal.
+/// The state of a job, built by applying its journal's events in order.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct JobState {
-    /// The job.
     pub job_id: JobId,
-    /// What was asked for; known from the first event on.
+    /// The submitted spec; set by the first event.
     pub spec: Option<Arc<JobSpec>>,
-    /// Where the job stands.
     pub status: JobStatus,
-    /// Epoch of its newest lead.
+    /// Epoch of the job's latest lead.
     pub epoch: u64,
-    /// The plan that passed validation, with every node that was added to it.
+    /// The validated plan, including all nodes added to it later.
     pub plan: Option<Plan>,
-    /// Reasons for which proposals were refused, one list each.
+    /// Validation errors of rejected plans, one list per proposal.
     pub refused: Vec<Vec<String>>,
-    /// One entry per node of the plan, in its order.
+    /// The state of each plan node, in plan order.
     pub nodes: Vec<NodeState>,
-    /// Every task that is known, the planning task included.
+    /// All known tasks, including the planning task.
     pub tasks: Tasks,
-    /// Tasks that ended well.
+    /// Number of tasks that succeeded.
     pub succeeded: usize,
-    /// Tasks among these whose work was taken from an earlier job.
+    /// Number of successful tasks whose work was reused from an earlier job.
     pub reused: usize,
-    /// What the job has cost so far, over all of its runs.
+    /// Total cost so far, across all runs.
     pub spent: Amount,
-    /// What reused work did not cost again.
+    /// Cost avoided by reusing work.
     pub saved: Amount,
-    /// How good its work was found.
+    /// Aggregated scores of the job's tasks.
     pub scores: Scores,
     /// The result, or a partial one while the job is paused.
     pub output: Option<Digest>,
-    /// Why the job paused or failed.
+    /// The reason the job paused or failed.
     pub reason: Option<ReasonCode>,
-    /// For people, where it paused or failed.
+    /// Human-readable detail, if the job paused or failed.
     pub detail: String,
-    /// What its agents were shown of what others have learned.
+    /// Receipts of the signals that were shown to the job's agents.
     pub receipts: BTreeMap<ReceiptId, ReceiptState>,
-    /// As of when its agents are shown what others have learned.
+    /// The knowledge snapshot and inputs from which the job's signals are selected.
     pub beginning: Option<Beginning>,
-    /// Documents that are not what they were when the job listed them.
+    /// Paths of documents that changed after the job listed them.
     pub set_aside: BTreeSet<String>,
     /// Whether the job paused with a partial result, and the failed tasks have not been retried yet.
     pub retry_due: bool,
-    /// The task that posts each artifact, by its position.
+    /// The position of the task that posts each artifact.
     owners: BTreeMap<ArtifactId, usize>,
-    /// Whether steps, versions, reviews and receipts are kept, or only what follows from them.
+    /// Whether steps, versions, reviews and receipts are retained, or only the state derived from them.
     keeps_history: bool,
-    /// Number of the plan that holds: 1 for the first one, and 0 before.
+    /// Version of the current plan: 1 for the first plan, and 0 before there is one.
     #[serde(default)]
     pub plan_version: u32,
-    /// When a daemon goes on with the paused job by itself, where that is known.
+    /// The time at which a daemon resumes the paused job automatically, if known.
     #[serde(default)]
     pub until: Option<Timestamp>,
-    /// What tasks have asked people.
+    /// Questions that tasks have asked people.
     #[serde(default)]
     pub questions: Questions,
-    /// What it has met, where it has paused with the reason `held`.
+    /// The blocker, if the job paused with the reason `held`.
     #[serde(default)]
     pub obstacle: Option<Box<Obstacle>>,
-    /// What tasks have claimed.
+    /// Work that tasks have claimed.
     #[serde(default)]
     pub claims: Claims,
     /// The provider whose error paused the job.
@@ -141,138 +140,136 @@ pub struct JobState {
     /// Breakdown of `spent`.
     #[serde(default)]
     pub billing: Billing,
-    /// Problems with its model calls.
+    /// Warnings from the job's model calls.
     #[serde(default)]
     pub warnings: BTreeSet<ModelWarning>,
-    /// Its writes, and the other calls that rules applied to.
+    /// The effect ledger: the job's writes, and other calls that a rule applied to.
     #[serde(default)]
     pub calls: EffectLedger,
     /// The compensation in progress.
     #[serde(default)]
     pub compensation: Option<Box<Compensation>>,
-    /// The extracted texts that are stored; empty without history.
+    /// The stored extracted texts. Empty if history is not retained.
     #[serde(default)]
     pub texts: BTreeMap<ArtifactId, StoredText>,
-    /// Its workspace; without history, only the patch.
+    /// The workspace state. Contains only the patch if history is not retained.
     #[serde(default)]
     pub workspace: WorkspaceState,
-    /// Calls that the lead answers.
+    /// Tool calls that the lead handles, such as delegations and locks.
     #[serde(default)]
     pub waits: Waits,
-    /// The choices made at its submission.
+    /// The choices made at submission.
     #[serde(default)]
     pub choices: Vec<Choice>,
-    /// Its origin.
+    /// The job's origin: bundle version, rollout, fork point or parent.
     #[serde(default)]
     pub provenance: Option<Box<Provenance>>,
-    /// Whether it has ever ended, so that it may have live forks.
+    /// Whether the job has ever ended, in which case it may have live forks.
     #[serde(default)]
     pub has_ended: bool,
-    /// Its shared artifacts.
+    /// Artifacts that belong to no task.
     #[serde(default)]
     pub shared: SharedArtifacts,
-    /// Its child jobs.
     #[serde(default)]
     pub children: Children,
-    /// The progress of its table's rows.
+    /// Row progress, if the job runs on a table.
     #[serde(default)]
     pub rows: RowsState,
-    /// The version of its built-in prompts.
+    /// The version of the built-in prompts that the job uses.
     #[serde(default)]
     pub prompts: PromptVersion,
     /// The positions of the tasks that have each warning.
     #[serde(default)]
     warned: BTreeMap<TaskWarning, BTreeSet<usize>>,
-    // Without a default, so that an older snapshot is not used and its journal is folded again.
+    // No `serde(default)`, so that an older snapshot fails to decode and its journal is folded again.
     delegations: delegations::Delegations,
     failures: failures::Failures,
 }
 
-/// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
+/// The knowledge snapshot and inputs that a job started with. They seed all random choices for its tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beginning {
-    /// What was known.
+    /// The knowledge snapshot.
     pub cut: Cut,
-    /// The content of its inputs, whatever their names.
+    /// Digest of the inputs' content, regardless of file names.
     pub inputs: Digest,
-    /// How many documents these were.
+    /// Number of input documents.
     pub documents: u32,
 }
 
-/// What one agent of a task was shown, and whether the knowledge knows how that ended.
+/// The receipt of one of a task's agents, and whether its outcome has been credited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptState {
-    /// The task.
     pub task_id: TaskId,
-    /// What was shown; let go of once no attempt can need it any more.
+    /// The signals that the agent was shown. Dropped once no attempt can need them again.
     pub receipt: Option<Box<Receipt>>,
-    /// What its run hands in.
+    /// Lessons proposed by the agent's run.
     pub proposals: Vec<Proposal>,
-    /// Whether the knowledge has taken the end in.
+    /// Whether the knowledge actor has recorded the run's outcome.
     pub credited: bool,
 }
 
-/// One task as the journal tells it.
+/// The state of one task, as recorded in the journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "they are independent facts about a task"
 )]
 pub struct TaskState {
-    /// Position of its node in the plan; `None` for the planning task.
+    /// Position of the task's node in the plan; `None` for the planning task.
     pub node: Option<usize>,
-    /// What it works on, where its node maps over a list.
+    /// The task's item, if its node is a map.
     pub item: Option<Arc<Item>>,
-    /// Where it stands.
     pub status: TaskStatus,
-    /// Number of its last attempt; 0 before the first.
+    /// Number of the latest attempt; 0 before the first.
     pub attempt: u32,
-    /// How often the workers of the current model have crashed.
+    /// Number of worker crashes with the current model.
     pub crashes: u32,
-    /// What it cost.
+    /// The task's cost so far.
     pub spent: Amount,
-    /// Whether `spent` holds tokens that no provider counted, so that the bound which was reserved for them is charged.
+    /// Whether `spent` includes tokens that no provider counted, which are charged at their reserved upper bound.
     pub estimated: bool,
-    /// Its steps, by number.
+    /// Recorded steps, indexed by sequence number.
     pub steps: ThinVec<StepRecord>,
-    /// The versions it posted, in order.
+    /// Posted artifact versions, in order.
     pub versions: ThinVec<Arc<ArtifactVersion>>,
-    /// The reviews of these, in order.
+    /// Reviews of the posted versions, in order.
     pub reviews: ThinVec<Review>,
-    /// The body of its output.
+    /// Digest of the task's output.
     pub output: Option<Digest>,
-    /// The work of an earlier job that was taken instead of doing it again.
+    /// The earlier job's work that was reused instead of running the task.
     pub reused: Option<Box<Reuse>>,
-    /// Why it ended badly.
+    /// The reason the task failed or was cancelled.
     pub reason: Option<ReasonCode>,
-    /// For people, where it failed.
+    /// Human-readable detail, such as why the task failed or was skipped.
     pub detail: Option<Box<str>>,
-    /// The model that was chosen for its worker, where the job routes between several.
+    /// The model chosen for the task's worker, if the job routes between several.
     pub model: Option<Box<ModelName>>,
-    /// How good its work was found, where a check or a known answer says so.
+    /// The score of the task's work, if a check or a known answer gave one.
     pub score: Option<TaskScore>,
-    /// Whether its worker was shown what the knowledge holds; `None` where the job uses none.
+    /// The worker's experiment arm, which determines whether it was shown knowledge; `None` if the job uses no
+    /// knowledge.
     arm: Option<Arm>,
     has_posted: bool,
     base: Option<Box<Base>>,
-    /// Whether what it builds on has changed since it was made, or last begun anew.
+    /// Whether the task's inputs have changed since it was created or last reopened.
     pub outdated: bool,
-    /// What was seen of each attempt of the current model that got nowhere.
+    /// A description of each stalled attempt with the current model.
     #[serde(default)]
     pub stalls: ThinVec<String>,
-    /// The models of its list whose work on it was refused, in their order.
+    /// The models from which the task was escalated, in order.
     #[serde(default)]
     pub refused_tiers: ThinVec<RefusedTier>,
-    /// With how much less than usual it is worked on.
+    /// The degradation level at which the task runs.
     #[serde(default)]
     pub level: Level,
-    /// Its switches to fallback models.
+    /// Switches to fallback models.
     #[serde(default)]
     fallbacks: ThinVec<calls::Fallback>,
-    /// Whether a server truncated one of its prompts, or it has a warning that reuse would hide.
+    /// Whether a server truncated one of the task's prompts, or the task has a warning that reuse would hide.
     #[serde(default)]
     is_truncated: bool,
-    /// Whether its attempt was suspended to wait for a person.
+    /// Whether the current attempt is suspended to wait for a person, a subtask or other tasks.
     #[serde(default)]
     pub is_parked: bool,
 }
@@ -309,38 +306,38 @@ impl TaskState {
         }
     }
 
-    /// The round of work and review that is under way, from 0.
+    /// Returns the current round of work and review, starting at 0.
     pub fn round(&self) -> u32 {
         u32::try_from(self.rejected().count()).unwrap_or(u32::MAX)
     }
 
-    /// The reviews that sent its present work back.
+    /// Returns the reviews that rejected the task's current work, excluding reviews by people.
     pub fn rejected(&self) -> impl Iterator<Item = &Review> {
         let reviews = self.own_reviews().iter();
         reviews.filter(|review| !review.accepted() && !review.is_by_person())
     }
 
-    /// What people have called wrong with its work, now or before.
+    /// Returns the violations that people have reported in the task's current or earlier work.
     pub fn objections(&self) -> impl Iterator<Item = &Violation> {
         let reviews = self.reviews.iter().filter(|review| review.is_by_person());
         reviews.flat_map(|review| &review.violations)
     }
 
-    /// How many attempts of the current model have crashed or got nowhere.
+    /// Returns the number of attempts with the current model that crashed or stalled.
     pub fn lost_attempts(&self) -> u32 {
         let stalls = u32::try_from(self.stalls.len()).unwrap_or(u32::MAX);
         self.crashes.saturating_add(stalls)
     }
 
-    /// Has the next attempt begin without the steps of this one, which got nowhere. What was posted and reviewed
-    /// stands.
+    /// Records a stall, so that the next attempt starts without this attempt's steps. Posted versions and their reviews
+    /// remain valid.
     fn begin_anew(&mut self, seen: &str) {
         let steps = self.steps.len();
         self.base = Some(Box::new(Base { steps, ..self.base() }));
         self.stalls.push(seen.to_owned());
     }
 
-    /// The newest version, if it waits for its review.
+    /// Returns the latest version, if it has not been reviewed yet.
     pub fn unreviewed(&self) -> Option<&ArtifactVersion> {
         let newest = self.own_versions().last()?;
         let reviewed = self
@@ -350,7 +347,7 @@ impl TaskState {
         (!reviewed).then_some(newest)
     }
 
-    /// The path of the document that it works on.
+    /// Returns the path of the task's document, if it has one.
     pub fn path(&self) -> Option<&str> {
         let document = self.item.as_ref()?.document.as_ref()?;
         Some(document.path.as_str())
@@ -358,12 +355,12 @@ impl TaskState {
 }
 
 impl JobState {
-    /// Returns the task that has delegated a task.
+    /// Returns the task that delegated `task_id`, if any.
     pub fn parent_of(&self, task_id: TaskId) -> Option<TaskId> {
         self.node_of(task_id)?.1.parent()
     }
 
-    /// A job of which nothing is known yet.
+    /// Creates the state of a job before its first event.
     pub fn new(job_id: JobId) -> Self {
         Self {
             job_id,
@@ -414,8 +411,8 @@ impl JobState {
         }
     }
 
-    /// The same for a reader that only wants to know where things stand: steps, versions, reviews and receipts are
-    /// counted and not kept.
+    /// Like [`Self::new`], but for readers that only need progress: steps, versions, reviews and receipts are counted
+    /// but not retained.
     pub fn without_history(job_id: JobId) -> Self {
         Self {
             keeps_history: false,
@@ -423,23 +420,23 @@ impl JobState {
         }
     }
 
-    /// What an agent of a task was shown, where that is on record and still of use.
+    /// Returns a receipt, if it was recorded and is still retained.
     pub fn receipt(&self, receipt_id: ReceiptId) -> Option<&Receipt> {
         self.receipts.get(&receipt_id)?.receipt.as_deref()
     }
 
-    /// The plan's node of a task.
+    /// Returns a task's plan node and the node's position.
     pub fn node_of(&self, task_id: TaskId) -> Option<(usize, &Arc<PlanNode>)> {
         let index = self.tasks.get(&task_id)?.node?;
         Some((index, self.plan.as_ref()?.nodes.get(index)?))
     }
 
-    /// Position of a node in the plan.
+    /// Returns the position of the node `name` in the plan.
     pub fn node_index(&self, name: &str) -> Option<usize> {
         self.plan.as_ref()?.nodes.iter().position(|node| node.id == name)
     }
 
-    /// Outputs of the tasks of a node that ended well, by index.
+    /// Returns the outputs of the successful tasks of the node at position `node`.
     pub fn outputs_of(&self, node: usize) -> Vec<Digest> {
         let tasks = self
             .nodes
@@ -460,7 +457,7 @@ impl JobState {
         )
     }
 
-    /// Takes one event in. Answers with the positions of the tasks that it changed.
+    /// Applies an event, and returns the positions of the tasks that it changed.
     pub fn apply(&mut self, event: &JobEvent) -> Vec<usize> {
         self.apply_to_delegations(event);
         let changed = self.fold(event);
@@ -535,7 +532,7 @@ impl JobState {
                     tasks_before: self.tasks.len(),
                 }));
             }
-            // What is set aside and what is allowed stands in the lead's ledger.
+            // Reservations and limits are tracked in the lead's budget ledger.
             JobEvent::BudgetReserved { .. }
             | JobEvent::BudgetReleased { .. }
             | JobEvent::StepAsked { .. }
@@ -551,7 +548,7 @@ impl JobState {
         Vec::new()
     }
 
-    /// Whether a task waits for a person, a subtask or other tasks.
+    /// Whether a task is waiting for a person, a subtask or other tasks.
     pub fn is_blocked(&self, task_id: TaskId) -> bool {
         let wait = self.waits.of(task_id, &self.tasks);
         self.calls.blocks(task_id)
@@ -567,7 +564,7 @@ impl JobState {
         self.choices.push(choice.clone());
     }
 
-    /// Returns where the job branches off, if it is a fork.
+    /// Returns the fork point, if the job is a fork.
     pub fn fork(&self) -> Option<ForkPoint> {
         self.provenance.as_ref()?.fork
     }
@@ -605,7 +602,7 @@ impl JobState {
         }
     }
 
-    /// Whether the fold is sound: counts are what the tasks say, and steps have no gap.
+    /// Verifies the state's invariants: steps have no gaps, and each node's counts match its tasks.
     pub fn check(&self) -> Result<(), String> {
         for (task_id, task) in self.tasks.iter() {
             let gap = task
@@ -643,7 +640,7 @@ impl JobState {
         Ok(())
     }
 
-    /// A new lead starts every attempt again, so nothing runs until it says so.
+    /// Resets running tasks to pending, because a new lead starts every attempt again.
     fn change_lead(&mut self, epoch: u64) -> Vec<usize> {
         self.epoch = epoch;
         self.status = JobStatus::Running;
@@ -791,7 +788,7 @@ impl JobState {
         position
     }
 
-    /// Books what a task has cost, and answers its position.
+    /// Charges `cost` to a task and to the job, and returns the task's position.
     fn spend(&mut self, task_id: TaskId, cost: Amount) -> usize {
         let position = self.tasks.open(task_id);
         self.spent = self.spent.plus(cost);
@@ -800,9 +797,9 @@ impl JobState {
         position
     }
 
-    /// A check of the whole reviews what another task has posted: the score is that task's.
+    /// Records a review. If a task reviews an artifact that another task posted, the score goes to the posting task.
     fn review(&mut self, task_id: TaskId, review: &Review) -> Option<usize> {
-        // Whoever objected to a fork's parent has not seen the fork's writes.
+        // A person who objected to a fork's parent has not seen the fork's writes.
         if review.is_by_person() && review.artifact_id != Review::inherited_id(task_id) {
             self.calls.acknowledge();
         }
@@ -853,8 +850,8 @@ impl JobState {
         state.credited = true;
         state.proposals = Vec::new();
         let task = self.tasks.get(&state.task_id);
-        // A job of a hundred thousand tasks would keep the words of as many receipts. One that may be tried again is
-        // shown then what it was shown before.
+        // Drop finished receipts, or a job with 100,000 tasks would retain the text of as many. A task that may be
+        // retried keeps its receipt, so that it is shown the same signals again.
         let is_done = |task: &TaskState| match task.status {
             _ if task.is_refused(state.task_id, receipt_id) => true,
             TaskStatus::Succeeded => task.item.is_some() || task.node.is_none(),
@@ -867,7 +864,7 @@ impl JobState {
 }
 
 impl JobState {
-    /// Takes in how a run of the job ended; false where the event says something else.
+    /// Applies an event that ends a run of the job. Returns `false` for any other event.
     pub(super) fn end_run(&mut self, event: &JobEvent) -> bool {
         let (status, reason, detail) = match event {
             JobEvent::JobPaused { reason, detail, .. } => (JobStatus::Paused, Some(*reason), detail.as_str()),
@@ -899,7 +896,8 @@ impl JobState {
             } => (*until, obstacle.clone(), provider.clone()),
             _ => (None, None, None),
         };
-        // A plain call is cancelled where another job would stay paused, and keeps the cause without the advice on resuming.
+        // A model endpoint call is cancelled when another job would stay paused. Keep the cause, but drop the advice on
+        // resuming.
         if status == JobStatus::Cancelled && self.job_id.is_call() {
             let advice = ["; the job resumes", ": the job stays"].map(|start| self.detail.find(start));
             self.detail
@@ -914,7 +912,7 @@ impl JobState {
         true
     }
 
-    /// Takes in how a task ended. The first end stands, until the task is begun anew.
+    /// Applies an event that ends a task. The first such event wins, until the task is reopened.
     pub(super) fn apply_end(&mut self, event: &JobEvent) -> Option<usize> {
         match event {
             JobEvent::TaskSucceeded {
@@ -951,12 +949,12 @@ impl JobState {
                 self.tasks[position].reason = Some(*reason);
                 Some(position)
             }
-            // The callers have taken all the others.
+            // The callers handle all other events.
             _ => None,
         }
     }
 
-    /// Ends a task, unless it has ended before.
+    /// Ends a task. Returns `None` if it has already ended.
     pub(super) fn end_task(&mut self, position: usize, status: TaskStatus) -> Option<usize> {
         let task = &mut self.tasks[position];
         if !task.status.may_become(status) {
@@ -988,7 +986,7 @@ impl JobState {
         }
     }
 
-    /// Takes the end of a task back. Answers with the output that it had.
+    /// Resets a task to pending and reverses its contribution to the counts. Returns its previous output.
     pub(super) fn undo_end(&mut self, position: usize) -> Option<Digest> {
         self.judge(position, None);
         self.calls.close_task(self.tasks.id_at(position));
@@ -1019,8 +1017,7 @@ impl JobState {
 }
 
 impl JobState {
-    /// Sets the score of a task in place of an earlier one. Nothing is said of a task without work: one that reads no
-    /// document and has posted no version.
+    /// Replaces a task's score. A task that has no document and has posted no version gets no score.
     pub(super) fn judge(&mut self, position: usize, score_milli: Option<u16>) {
         let task = &self.tasks[position];
         let is_judged = task.has_posted || task.path().is_some();
@@ -1032,7 +1029,8 @@ impl JobState {
         self.set_score(position, score);
     }
 
-    /// Sets the score that work had where it was done. One by answers that this job does not know is left out.
+    /// Sets a task's score to that of the reused work, unless that score has a different evidence class, such as known
+    /// answers that this job lacks.
     pub(super) fn take_over(&mut self, position: usize, score: TaskScore) {
         let class = self.scores.class_of(self.tasks[position].path());
         self.set_score(position, Some(score).filter(|score| score.class == class));

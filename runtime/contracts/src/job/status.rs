@@ -20,7 +20,6 @@ pub enum JobStatus {
 }
 
 impl JobStatus {
-    /// Every state.
     pub const ALL: [Self; 5] = [
         Self::Running,
         Self::Paused,
@@ -29,7 +28,7 @@ impl JobStatus {
         Self::Cancelled,
     ];
 
-    /// The word used in tables and metrics.
+    /// Returns the name used in tables and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -40,7 +39,7 @@ impl JobStatus {
         }
     }
 
-    /// Whether the job can never go on.
+    /// Whether the job has ended: it succeeded, failed or was cancelled.
     pub const fn is_terminal(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
     }

@@ -1,7 +1,7 @@
-//! Recorded steps: what a task has paid for and must never pay for again.
+//! Recorded steps: work that a task has paid for and must never pay for again.
 //!
-//! A step is one model answer or one tool outcome. Its record names request and answer by content; a resumed task
-//! reads them back and goes on from there, without asking anybody twice.
+//! A step is one model response or one tool outcome. Its record references the request and the response by digest. A
+//! resumed task reads them back and continues, without repeating any recorded call.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,13 +12,13 @@ use crate::job::budget::Amount;
 use crate::job::conversation::TurnStep;
 use crate::ports::model::{Billing, Counted, ModelWarning};
 
-/// The tool whose argument is the answer itself.
+/// The tool through which a model submits its answer as the call's argument.
 pub const POST_ARTIFACT: &str = "post_artifact";
 
-/// The words in the detail of a pause that come before the error of a provider whose failed tries have used up the budget.
+/// The phrase that precedes the provider's error in a pause's detail, if failed tries used up the budget.
 pub const FAILED_TRIES: &str = "failed tries were charged";
 
-/// The words with which the detail of a pause at a task's step limit begins.
+/// The prefix of a pause's detail if a task reached its step limit.
 pub const TASK_AT_STEP_LIMIT: &str = "a task has reached `work.steps_per_task_max`";
 
 /// The phase of a task that a step belongs to.
@@ -56,7 +56,7 @@ pub struct StepRecord {
 }
 
 impl StepRecord {
-    /// Returns the breakdown of its cost. Event formats 1 and 2 record only whether some tokens were uncounted.
+    /// Returns the breakdown of the step's cost. Event formats 1 and 2 record only whether some tokens were uncounted.
     pub fn billing(&self) -> Billing {
         match &self.details {
             Some(details) => details.billing,
@@ -65,13 +65,13 @@ impl StepRecord {
         }
     }
 
-    /// Returns a key that sorts a task's steps in the order in which they were asked for. Equal requests are replayed in that order.
+    /// Returns a key that sorts a task's steps in request order. Identical requests are replayed in that order.
     pub fn arrival(&self) -> (u32, u32) {
         let arrival = self.details.as_ref().and_then(|details| details.arrival);
         arrival.unwrap_or((self.seq, 0))
     }
 
-    /// Whether its request replaced the task's conversation with a shorter one.
+    /// Whether the step's request replaced the task's conversation with a shorter one.
     pub fn starts_new_conversation(&self) -> bool {
         self.details
             .as_ref()
@@ -92,7 +92,7 @@ pub struct CallDetails {
     pub warnings: Vec<ModelWarning>,
     /// Whether the request started a new conversation, because the previous one exceeded `work.context_tokens_max`.
     pub new_conversation: bool,
-    /// How the request differs from the one that a restarted program was expected to repeat.
+    /// The difference between the request and the one that a restarted program was expected to repeat.
     #[serde(default)]
     pub mismatch: Option<String>,
     /// Whether the model summarized its conversation, which then continues from that summary.
@@ -104,14 +104,15 @@ pub struct CallDetails {
     /// The key under which the answer cache holds this step's answer.
     #[serde(default)]
     pub cache_key: Option<Digest>,
-    /// Whether that answer went to a program, whose next request does not mean that it was rejected.
+    /// Whether the cached answer went to a program. A program's next request does not imply that the answer was
+    /// rejected.
     #[serde(default)]
     pub of_program: bool,
-    /// The message with which a model call, or a call of one of the bundle's tools, has failed, shortened.
+    /// The truncated error message of a failed model call or a failed call of a bundle's tool.
     #[serde(default)]
     pub failure: Option<String>,
-    /// For a model call that was not recorded in the place at which it arrived: the task's number of steps at its arrival, and its
-    /// rank among the calls in flight.
+    /// For a model call that was recorded out of arrival order: the task's step count when it arrived, and its rank
+    /// among the calls in flight.
     #[serde(default)]
     pub arrival: Option<(u32, u32)>,
     /// The hashes of the ids by which later calls of the model endpoint can refer to the response.
@@ -120,7 +121,7 @@ pub struct CallDetails {
     /// The last blobs of the chains that hold parts of the request, which other calls may share.
     #[serde(default)]
     pub chains: Vec<Digest>,
-    /// Its part in a conversation.
+    /// The step's part in a conversation turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<TurnStep>,
 }
@@ -152,7 +153,7 @@ pub enum StepKind {
 }
 
 impl StepKind {
-    /// Whether its cost holds tokens that no provider counted.
+    /// Whether the step's cost includes tokens that no provider counted.
     pub const fn is_estimated(&self) -> bool {
         matches!(self, Self::Model { counted, .. } if !counted.is_whole())
     }

@@ -1,4 +1,4 @@
-//! How a lead supervises its members, and the restarts that a job's journal records.
+//! Supervision settings for a lead's members, and the restarts that a job's journal records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ pub enum RestartStrategy {
     OneForOne,
     /// All members.
     OneForAll,
-    /// That member, and those that were delegated after it.
+    /// That member, and all members delegated after it.
     RestForOne,
 }
 
 impl RestartStrategy {
-    /// Returns its name in files and metrics.
+    /// Returns the name used in files and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::OneForOne => "one_for_one",
@@ -38,18 +38,19 @@ impl RestartStrategy {
     }
 }
 
-/// How a lead supervises the subtasks that it delegates.
+/// Settings for supervising the subtasks that a lead delegates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Supervision {
-    /// The members that start over when one crashes or fails. Default: `one_for_one`.
+    /// The members that restart when one crashes or fails. Default: `one_for_one`.
     pub strategy: RestartStrategy,
     /// Maximum number of restarts within the period. One more fails the lead. Default: 5.
     pub restarts: u32,
-    /// The period, without the time spent in backoff. Default: `1m`.
+    /// The period in which restarts are counted, excluding time spent in backoff. Default: `1m`.
     pub within: Millis,
-    /// The wait before a member's first restart, which doubles with each further one. Default: none, and then from `1s`.
+    /// The delay before a member's first restart, doubled for each further one. By default, the first restart is
+    /// immediate and later delays start at `1s`.
     pub backoff: Option<Millis>,
 }
 
@@ -60,7 +61,7 @@ impl Default for Supervision {
 }
 
 impl Supervision {
-    /// Returns this strategy with the default limit and backoff.
+    /// Creates settings with this strategy and the default limit and backoff.
     pub const fn new(strategy: RestartStrategy) -> Self {
         Self {
             strategy,
@@ -70,7 +71,7 @@ impl Supervision {
         }
     }
 
-    /// Allows this many restarts within a period.
+    /// Sets the maximum number of restarts within a period.
     #[must_use]
     pub fn limit(self, restarts: u32, within: Duration) -> Self {
         Self {
@@ -80,7 +81,7 @@ impl Supervision {
         }
     }
 
-    /// Waits this long before a member's first restart.
+    /// Sets the delay before a member's first restart.
     #[must_use]
     pub fn backoff(self, first: Duration) -> Self {
         Self {
@@ -90,17 +91,17 @@ impl Supervision {
     }
 }
 
-/// Programs build `Bundle` and `RoleSpec`, so neither can gain a field. A role's supervision is stored among the contracts, under this
-/// prefix, which no contract's name can have.
+/// The key prefix under which a role's supervision is stored among the contracts; no contract name can have it. A field
+/// is not used, because user code constructs `Bundle` and `RoleSpec`, so neither can gain one.
 const KEY_PREFIX: &str = "supervise:";
 
 impl Bundle {
-    /// Returns how a role supervises its members, if it has chosen.
+    /// Returns a role's supervision settings, if it has any.
     pub fn supervision(&self, role: &str) -> Option<Supervision> {
         Supervision::deserialize(&**self.contracts.get(&format!("{KEY_PREFIX}{role}"))?).ok()
     }
 
-    /// Sets how a role supervises its members.
+    /// Sets a role's supervision settings.
     pub fn supervise(&mut self, role: &str, supervision: Supervision) {
         let value = Arc::new(serde_json::json!(supervision));
         self.contracts.insert(format!("{KEY_PREFIX}{role}"), value);
@@ -111,9 +112,9 @@ impl Bundle {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct TaskRestarts {
-    /// Their number.
+    /// Number of restarts.
     pub count: u32,
-    /// The cause of the latest, shortened.
+    /// The cause of the latest restart, truncated.
     pub last_cause: String,
 }
 
@@ -126,7 +127,7 @@ pub struct JobRestarts {
 }
 
 impl JobRestarts {
-    /// Counts an event, if it is a restart.
+    /// Counts `event` if it is a restart.
     pub fn apply(&mut self, event: &JobEvent) {
         if let JobEvent::TaskRetried { task_id, detail, .. } = event {
             let restarts = self.tasks.entry(*task_id).or_default();

@@ -1,4 +1,4 @@
-//! A table as it was read from a file: its columns, and its rows in batches.
+//! Tables read from files: their columns, and their rows in batches.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -11,20 +11,20 @@ use crate::codes;
 use crate::digest::Blob;
 use crate::fault::UserError;
 
-/// Maximum rows of a batch, and the size at which it ends earlier.
+/// Maximum number of rows in a batch. A batch of large rows ends earlier.
 pub const BATCH_ROWS: u64 = 1000;
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
-/// Maximum size of a row, and of all rows.
+/// Maximum size of one row.
 const ROW_BYTES_MAX: usize = 1024 * 1024;
 const BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// Returns the error for a table that cannot be used.
+/// Returns the error for an invalid table.
 pub fn invalid(message: impl std::fmt::Display) -> UserError {
     UserError::new(&codes::TABLE_INVALID, message)
 }
 
-/// Returns the warning for a job that reads this input as a document, if it is a table.
+/// Returns a warning if `path` is a table that the job would read as a document.
 pub fn chunk_warning(path: &str) -> Option<String> {
     TableFormat::of(path).map(|_| format!("the table `{path}` is read in chunks, with one answer for each; for one answer for each row, use `--rows`, or `rows` in the job"))
 }
@@ -33,7 +33,7 @@ pub fn chunk_warning(path: &str) -> Option<String> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TableFormat {
-    /// Separated values.
+    /// Comma-separated values, or values with another separator.
     #[default]
     Csv,
     /// Tab-separated values.
@@ -45,10 +45,9 @@ pub enum TableFormat {
 }
 
 impl TableFormat {
-    /// All formats.
     pub const ALL: [Self; 4] = [Self::Csv, Self::Tsv, Self::Xlsx, Self::Jsonl];
 
-    /// Returns its file extension.
+    /// Returns the format's file extension.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Csv => "csv",
@@ -58,7 +57,7 @@ impl TableFormat {
         }
     }
 
-    /// Returns the format that a file's extension names.
+    /// Returns the format indicated by a file's extension.
     pub fn of(path: impl AsRef<Path>) -> Option<Self> {
         path.as_ref().extension()?.to_str()?.parse().ok()
     }
@@ -75,7 +74,7 @@ impl FromStr for TableFormat {
     }
 }
 
-/// A cell, with all that is needed to write it back unchanged.
+/// A table cell, with everything needed to write it back unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Cell {
@@ -86,13 +85,13 @@ pub enum Cell {
         /// The value as it was written.
         json: String,
     },
-    /// A number or date of a workbook.
+    /// A number or date in a workbook.
     Number {
-        /// Its displayed text.
+        /// The displayed text.
         text: String,
-        /// Its value in decimal, since JSON parsers may round.
+        /// The value as a decimal string, since JSON parsers may round numbers.
         number: String,
-        /// Its number format.
+        /// The number format.
         format: String,
     },
     /// A key that a JSON object lacks.
@@ -101,7 +100,7 @@ pub enum Cell {
 }
 
 impl Cell {
-    /// Returns its text. A null has none.
+    /// Returns the cell's text, which is empty for a null or missing value.
     pub fn text(&self) -> &str {
         match self {
             Self::Json { json } if json == "null" => "",
@@ -110,7 +109,7 @@ impl Cell {
         }
     }
 
-    /// Returns the value that an agent gets. JSON with a number that parsing would round stays text.
+    /// Returns the value that is passed to an agent. JSON with a number that parsing would round is passed as text.
     pub fn value(&self) -> Value {
         let is_exact = |json: &str| {
             json.split(|letter: char| !letter.is_ascii_digit())
@@ -125,7 +124,8 @@ impl Cell {
         }
     }
 
-    /// Whether a cell that a person or a spreadsheet wrote has this one's value. Case and surrounding spaces do not count, nor does the form of a JSON value.
+    /// Whether `other`, written by a person or a spreadsheet, has the same value as this cell. Ignores case,
+    /// surrounding whitespace and the formatting of JSON values.
     pub fn agrees_with(&self, other: &Self) -> bool {
         let [own, theirs] = [self, other].map(|cell| cell.text().trim().to_lowercase());
         if let Self::Number { number, .. } = other
@@ -157,19 +157,19 @@ impl From<Value> for Cell {
     }
 }
 
-/// A row's number among the rows with data, from 1, and its cells.
+/// A table row: its number among the data rows, starting at 1, and its cells.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TableRow(pub u64, pub Vec<Cell>);
 
 impl TableRow {
-    /// Returns the rows of a batch.
+    /// Parses the rows of a batch.
     pub fn all_in(batch: &Blob) -> Result<Vec<Self>, UserError> {
         let rows = serde_json::Deserializer::from_slice(batch.bytes()).into_iter();
         rows.collect::<Result<_, _>>()
             .map_err(|error| UserError::new(&codes::DATA_CORRUPT, error))
     }
 
-    /// Returns its cell in a column.
+    /// Returns the cell in `column`, or [`Cell::Missing`] if the row is shorter.
     pub fn cell(&self, column: usize) -> &Cell {
         self.1.get(column).unwrap_or(&Cell::Missing)
     }
@@ -178,29 +178,30 @@ impl TableRow {
 /// A column of a table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Column {
-    /// Its name, which no other column has.
+    /// The column's name, unique within the table.
     pub name: String,
-    /// The text of its header. Two header rows are joined by a space.
+    /// The header text. Two header rows are joined by a space.
     pub heading: String,
 }
 
-/// The columns of a table, and the form of its file.
+/// The columns of a table, and the format of its file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TableHeader {
     /// The columns.
     pub columns: Vec<Column>,
-    /// The guesses that were needed to read it.
+    /// Warnings about guesses that were needed to read the table.
     pub warnings: Vec<String>,
     /// The format.
     pub format: TableFormat,
     /// The separator, if it is a CSV file.
     pub separator: Option<u8>,
-    /// Whether a CSV file for the same reader needs a byte order mark.
+    /// Whether CSV output needs a byte order mark to be read by the same application as the input.
     pub needs_mark: bool,
 }
 
 impl TableHeader {
-    /// Returns the position of the one column with this name. Case, spaces and underscores count only if it has an exact match.
+    /// Returns the position of the column with this name or heading. An exact match is preferred; otherwise case,
+    /// whitespace and underscores are ignored. Fails if no column or several columns match.
     pub fn column(&self, name: &str) -> Result<usize, UserError> {
         let forms: [fn(&str) -> String; 2] = [str::to_owned, |text| {
             text.to_lowercase()
@@ -234,33 +235,33 @@ impl TableHeader {
     }
 }
 
-/// The table to look for in a file.
+/// Criteria for finding and reading a table in a file.
 #[derive(Debug, Clone, Default)]
 pub struct TableRequest {
-    /// The columns that it must have.
+    /// The columns that the table must have.
     pub columns: Vec<String>,
-    /// Its sheet, in a workbook.
+    /// The sheet, if the file is a workbook.
     pub sheet: Option<String>,
-    /// The rows of its header, as `N` or `N-M`.
+    /// The header rows, as `N` or `N-M`.
     pub header: Option<String>,
-    /// The label of its encoding.
+    /// The name of the file's encoding.
     pub encoding: Option<String>,
-    /// Whether the agent gets the other columns too.
+    /// Whether the agent is shown all columns, and not only `columns`.
     pub shows_all: bool,
 }
 
-/// Collects rows in batches, each a body with one line of JSON for a row.
+/// Collects rows into batches. Each batch is a blob with one line of JSON per row.
 #[derive(Debug, Default)]
 pub struct Batches {
     full: Vec<Blob>,
     open: Vec<u8>,
     bytes: usize,
-    /// The number of rows.
+    /// Number of rows added so far.
     pub rows: u64,
 }
 
 impl Batches {
-    /// Adds a row.
+    /// Adds a row. Fails if the row or the whole table exceeds its size limit.
     pub fn push(&mut self, row: &TableRow) -> Result<(), UserError> {
         let before = self.open.len();
         serde_json::to_writer(&mut self.open, row).map_err(invalid)?;
@@ -285,7 +286,7 @@ impl Batches {
         Ok(())
     }
 
-    /// Returns the batches.
+    /// Returns all batches, including a final partial one.
     pub fn finish(mut self) -> Vec<Blob> {
         self.full
             .extend((!self.open.is_empty()).then(|| Blob::new(self.open)));

@@ -1,4 +1,4 @@
-//! The task machine's words: status, reason codes, and which status may follow which.
+//! Task statuses, their allowed transitions, and reason codes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -32,8 +32,8 @@ impl TaskStatus {
         !matches!(self, Self::Pending | Self::Running)
     }
 
-    /// Whether `next` may follow. A running task may start again: that is its next attempt. A task that is reopened
-    /// begins from nothing; that is no step of this machine.
+    /// Whether the transition to `next` is allowed. A running task may start again, which is its next attempt.
+    /// Reopening resets a task, and is not a transition of this state machine.
     pub const fn may_become(self, next: Self) -> bool {
         match self {
             Self::Pending | Self::Running => !matches!(next, Self::Pending),
@@ -41,7 +41,7 @@ impl TaskStatus {
         }
     }
 
-    /// The word used in tables and metrics.
+    /// Returns the name used in tables and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "pending",
@@ -62,16 +62,17 @@ impl fmt::Display for TaskStatus {
 
 macro_rules! reason_codes {
     ($($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
-        /// Why something ended or was refused; printed and stored as the text that `anthill explain` knows.
+        /// The reason that something ended or was rejected. It is printed and stored as a code that `anthill explain`
+        /// accepts.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ReasonCode {
-            /// A limit was reached in this dimension; printed `budget_exhausted:usd`.
+            /// A limit was reached in this dimension. Printed as, for example, `budget_exhausted:usd`.
             BudgetExhausted(Dimension),
             $($(#[$doc])* $variant,)*
         }
 
         impl ReasonCode {
-            /// Every code that carries no dimension.
+            /// All codes except `BudgetExhausted`, which carries a dimension.
             pub const PLAIN: &'static [Self] = &[$(Self::$variant),*];
         }
 
@@ -101,75 +102,76 @@ macro_rules! reason_codes {
 }
 
 reason_codes! {
-    /// Policy forbids it.
+    /// Policy forbids the action.
     PolicyDenied = "policy_denied",
-    /// An answer does not fit the output contract.
+    /// An answer does not match the output contract.
     ContractViolation = "contract_violation",
-    /// The critic refused every round.
+    /// The critic rejected the work in every round.
     CriticRejected = "critic_rejected",
-    /// Quoted words do not stand in their source at their place.
+    /// A quotation does not appear at the cited position in its source.
     QuoteNotFound = "quote_not_found",
     /// A claim has no citation.
     ClaimUncited = "claim_uncited",
     /// A text is longer than its contract allows.
     TooLong = "too_long",
-    /// A model reviewing the work did not accept it.
+    /// A reviewing model rejected the work.
     OpinionRejected = "opinion_rejected",
-    /// A task that this one needs did not succeed.
+    /// A dependency of the task did not succeed.
     DependencyFailed = "dependency_failed",
-    /// The model's provider refused or failed for good.
+    /// The model's provider rejected the request or failed permanently.
     ModelError = "model_error",
-    /// The same input killed its worker again and again, or the same job the daemon; it is set aside.
+    /// An input repeatedly crashed its worker, or a job repeatedly crashed the daemon, and was quarantined.
     Poison = "poison",
-    /// It was cancelled.
+    /// The job or task was cancelled.
     Cancelled = "cancelled",
-    /// The node was told to stop; the job can be resumed.
+    /// The node was asked to stop; the job can be resumed.
     Interrupted = "interrupted",
-    /// An input file is gone or has other content than when the job listed it.
+    /// An input file was removed or modified after the job listed it.
     InputChanged = "input_changed",
     /// No plan passed validation.
     PlanInvalid = "plan_invalid",
-    /// The runtime itself is at fault.
+    /// A bug in the runtime.
     Defect = "defect",
-    /// A guard that was learned does not let the tool call run.
+    /// A learned guard blocked the tool call.
     KnownBad = "known_bad",
-    /// The prompt is longer than the model can take.
+    /// The prompt is too long for the model.
     PromptTooLong = "prompt_too_long",
-    /// The model's answer was cut off at its token limit.
+    /// The model's answer was truncated at its token limit.
     AnswerCut = "answer_cut",
     /// The model refused to answer, or a content filter withheld the answer.
     AnswerRefused = "answer_refused",
-    /// Some of the documents could not be read; the result is made of the rest.
+    /// Some documents could not be read; the result is based on the rest.
     DocumentsUnread = "documents_unread",
-    /// The operating system does not let anybody read an input file.
+    /// The operating system could not read an input file.
     InputUnreadable = "input_unreadable",
-    /// The process may not open any more files.
+    /// The process has run out of file descriptors.
     DescriptorsExhausted = "descriptors_exhausted",
-    /// The program that does the work has ended or failed without it.
+    /// The role's program exited or failed without a result.
     ProgramFailed = "program_failed",
-    /// A program that checks work did not accept it.
+    /// A check program rejected the work.
     CheckRejected = "check_rejected",
-    /// A program that was started anew asks for something else than before.
+    /// A restarted program made different requests than in its recorded run.
     Diverged = "diverged",
-    /// A person has said that the work is wrong.
+    /// A person marked the work as wrong.
     Invalidated = "invalidated",
-    /// An agent repeated the same calls or the same refused answer, was silent for too long, or used up its steps.
+    /// An agent repeated the same calls or the same rejected answer, was silent for too long, or used up its steps.
     Stalled = "stalled",
-    /// A secret is not there that a program or tool needs.
+    /// A secret that a program or tool needs is missing.
     SecretMissing = "secret_missing",
-    /// A proposal changes what others have changed since the version that it is based on.
+    /// A proposal conflicts with changes made since its base version.
     MergeConflict = "merge_conflict",
-    /// A proposal is based on a version that is too old, or does not count any more.
+    /// A proposal's base version is too old or no longer valid.
     ProposalStale = "proposal_stale",
-    /// Work that it needs is held back, or its tenant has spent what it may for now. A daemon goes on with it by itself.
+    /// A hold covers work that the job needs, or its tenant's budget is exhausted for now. A daemon resumes the job
+    /// automatically.
     Held = "held",
-    /// It waits for the answer of a person.
+    /// The job is waiting for a person's answer.
     Unanswered = "unanswered",
-    /// A tool call waits for approval.
+    /// A tool call is waiting for approval.
     AwaitingApproval = "awaiting_approval",
     /// A write may or may not have taken effect, and a person must resolve it.
     EffectInDoubt = "effect_in_doubt",
-    /// A task would have to start over after an irreversible write, which only a person may ask for.
+    /// A task would have to restart after an irreversible write, which only a person may request.
     IrreversibleEffect = "irreversible_effect",
     /// The task that writes the result failed; the result consists of the verified findings.
     WriterFailed = "writer_failed",
@@ -178,7 +180,8 @@ reason_codes! {
 }
 
 impl ReasonCode {
-    /// Whether a job paused for this reason has run to its end with a partial result. Resuming it retries what failed.
+    /// Whether a job paused for this reason has run to completion with a partial result. Resuming it retries the failed
+    /// work.
     pub const fn ends_partial(self) -> bool {
         matches!(
             self,
@@ -186,7 +189,7 @@ impl ReasonCode {
         )
     }
 
-    /// Whether a failure for this reason says something of the work, and not only of what it met.
+    /// Whether a failure for this reason reflects the quality of the work, as opposed to its circumstances.
     pub const fn judges_work(self) -> bool {
         matches!(
             self,

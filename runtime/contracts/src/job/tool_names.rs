@@ -1,9 +1,10 @@
-//! The names by which a role is granted tools, and by which a policy matches them.
+//! Tool names, as used to grant tools to roles and to match them in policies.
 
 use crate::digest::Digest;
 use crate::ports::tool::{TOOL_NAME_CHARS_MAX, is_tool_name};
 
-/// The tools of an agent file without `tools`. Those that change files are offered only in a job with a workspace.
+/// The default tools of an agent file that has no `tools` key. Tools that change files are offered only in a job with a
+/// workspace.
 pub const DEFAULTS: [&str; 9] = [
     "bash",
     "edit_file",
@@ -19,7 +20,7 @@ pub const DEFAULTS: [&str; 9] = [
 /// The name under which coding assistants list the tools of skills.
 pub const SKILL: &str = "skill";
 
-/// The tool names of coding assistants, in lower case, and the built-in tools that they mean.
+/// Maps the tool names of coding assistants, in lower case and separated by spaces, to the equivalent built-in tools.
 pub const ALIASES: [(&str, &[&str]); 11] = [
     (
         "read read/* read/readfile search/readfile readfile view notebookread",
@@ -59,17 +60,18 @@ pub const ALIASES: [(&str, &[&str]); 11] = [
     ("all", &DEFAULTS),
 ];
 
-/// Returns the built-in tools that a coding assistant's name for a tool means.
+/// Returns the built-in tools that correspond to a coding assistant's tool name.
 pub fn aliased(name: &str) -> &'static [&'static str] {
     let is_alias = |names: &str| names.split(' ').any(|alias| alias.eq_ignore_ascii_case(name));
     let found = ALIASES.iter().find(|(names, _)| is_alias(names));
     found.map_or(&[], |(_, tools)| tools)
 }
 
-/// The length of the part that is kept of a name which providers would reject. A hash follows it.
+/// Length of the prefix that is retained of a name too long for providers. A hash is appended to it.
 const KEPT_CHARS: usize = 55;
 
-/// Returns the name under which a server's tool is offered. It always starts with the whole name of the server.
+/// Returns the name under which an MCP server's tool is offered, shortened if necessary. It always contains the
+/// server's full name.
 pub fn of_server(server: &str, tool: &str) -> String {
     let name = in_full(server, tool);
     if in_full(server, "").len() > KEPT_CHARS {
@@ -79,7 +81,7 @@ pub fn of_server(server: &str, tool: &str) -> String {
     }
 }
 
-/// Returns that name without a limit on its length.
+/// Like [`of_server`], but never shortens the name.
 pub fn in_full(server: &str, tool: &str) -> String {
     let is_replaced = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
     format!("mcp__{server}__{tool}").replace(is_replaced, "_")
@@ -93,7 +95,7 @@ fn shortened(name: &str) -> String {
     format!("{name:.KEPT_CHARS$}_{}", &hash[hash.len() - 8..])
 }
 
-/// Returns whether a name stands for a tool: as itself, as an alias, or as a group such as all tools of a server.
+/// Whether `name` matches `tool`: literally, as an alias, or as a group such as all tools of a server.
 pub fn stands_for(name: &str, tool: &str) -> bool {
     if name == tool {
         return true;
@@ -113,7 +115,7 @@ pub fn stands_for(name: &str, tool: &str) -> bool {
     }
 }
 
-/// Returns whether a name has a form that can stand for a tool.
+/// Whether `name` is a syntactically valid tool name, alias or group.
 pub fn is_well_formed(name: &str) -> bool {
     let is_plain = |part: &str| {
         !part.is_empty() && !part.contains(|letter: char| "*(/".contains(letter) || letter.is_whitespace())

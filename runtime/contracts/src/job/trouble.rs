@@ -1,4 +1,4 @@
-//! The items and tool calls of a job that have failed, whether or not the job has.
+//! Summaries of a job's failed tasks and tool calls, whether or not the job itself failed.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,17 +7,19 @@ use crate::id::TaskId;
 use crate::job::call::CallCounts;
 use crate::job::status::JobStatus;
 
-/// Most characters of the message of a failure.
+/// Maximum length of a failure message, in characters.
 const MESSAGE_CHARS_MAX: usize = 300;
 
-/// The failures within a job. Work that a person has had redone no longer counts.
+/// The failures within a job, excluding work that was redone at a person's request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Trouble {
-    /// Number of tasks that have failed, without attempts of a shaped node and subtasks.
+    /// Number of failed tasks, including subtasks. The attempts, statements and judges of a node with `width` or
+    /// `debate` are not counted.
     pub failed_tasks: u64,
-    /// The first five of them.
+    /// The first five failed tasks.
     pub tasks: Vec<FailedTask>,
-    /// The bundle's tools with failed calls; at most five. A call that a rule or an approver denied has not failed.
+    /// The bundle's tools with failed calls; at most five. A call that a rule or an approver denied does not count as
+    /// failed, except in a job with `rows`.
     pub tools: Vec<FailedTool>,
 }
 
@@ -26,9 +28,9 @@ pub struct Trouble {
 pub struct FailedTask {
     /// The task.
     pub task_id: TaskId,
-    /// Its node.
+    /// The task's plan node.
     pub node: String,
-    /// Its item, if its node is a map.
+    /// The task's item, if its node is a map.
     pub item: Option<String>,
     /// Why it failed.
     pub message: String,
@@ -37,21 +39,22 @@ pub struct FailedTask {
 /// A tool with failed calls.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailedTool {
-    /// Its name.
+    /// The tool's name.
     pub tool: String,
-    /// Number of its calls that have failed.
+    /// Number of failed calls.
     pub failed_calls: u64,
-    /// The task of the first one.
+    /// The task that made the first failed call.
     pub task_id: TaskId,
-    /// The message of the first one.
+    /// The error message of the first failed call.
     pub message: String,
 }
 
 impl Trouble {
-    /// Most tasks, and most tools, that it names.
+    /// Maximum number of tasks, and of tools, that a summary lists.
     pub const NAMED_MAX: usize = 5;
 
-    /// Returns a message as one short line. A long one keeps its end too, where a traceback has its error.
+    /// Condenses a message to one short line. A long message keeps both its start and its end, because a traceback has
+    /// its error at the end.
     pub fn message(text: &str) -> String {
         let line: Vec<char> = text
             .split_whitespace()
@@ -72,7 +75,7 @@ impl Trouble {
         self.failed_tasks == 0 && self.tools.is_empty()
     }
 
-    /// Returns one line for each failure that it names.
+    /// Returns one line for each listed failure.
     pub fn lines(&self) -> Vec<String> {
         let tasks = self.tasks.iter().map(|task| match &task.item {
             Some(item) => format!("{item} in `{}`: {}", task.node, task.message),
@@ -88,7 +91,7 @@ impl Trouble {
     }
 }
 
-/// Whether a job's result is clean: it has succeeded, no task or tool call in it has failed, and it has not only drafted a write.
+/// Whether a job's result is clean: the job succeeded, no task or tool call failed, and no write was merely drafted.
 pub fn is_clean(status: JobStatus, trouble: Option<&Trouble>, effects: CallCounts) -> bool {
     status == JobStatus::Succeeded && trouble.is_none() && effects.drafted == 0
 }

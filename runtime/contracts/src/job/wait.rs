@@ -1,4 +1,4 @@
-//! Tool calls that the lead answers, at once or after a wait: delegation, and coordination between the tasks of a job.
+//! Tool calls that the lead handles, immediately or after a wait: delegation, and coordination between a job's tasks.
 
 use std::sync::Arc;
 
@@ -14,16 +14,17 @@ use crate::ports::clock::Timestamp;
 /// The tool that starts a subtask.
 pub const DELEGATE: &str = "delegate";
 
-/// The start of a subtask's instructions, before the text of its delegation.
+/// The prefix of a subtask's instructions, which is followed by the text of the delegation.
 pub const SUBTASK_HEADING: &str = "Do only this subtask of the goal, and report your conclusion:\n";
 
-/// The tool that reads recorded steps back.
+/// The tool that retrieves recorded steps.
 pub const EXPAND: &str = "expand";
 
 /// The tools that change a shared artifact.
 pub const ARTIFACT_CHANGES: [&str; 2] = ["append_artifact", "edit_artifact"];
 
-/// The tools that the lead answers. A role has one only if it names it, and a bundle's own tool may have the same name.
+/// The tools that the lead handles. A role must list one by name to use it, and a bundle-defined tool may have the same
+/// name.
 pub const LEAD_TOOLS: [&str; 10] = [
     DELEGATE,
     EXPAND,
@@ -44,17 +45,18 @@ pub struct Wait {
     pub task_id: TaskId,
     /// The call.
     pub call_id: ToolCallId,
-    /// What it asks for.
+    /// The request.
     pub wanted: Wanted,
-    /// Its deadline, which a restart does not extend.
+    /// The call's deadline, which a restart does not extend.
     pub until: Option<Timestamp>,
-    /// The digest of its tool and arguments, if a program makes it. A program may repeat parallel calls in another order.
+    /// Digest of the tool and arguments, if a program makes the call. A program may repeat parallel calls in a
+    /// different order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<Digest>,
 }
 
 impl Wait {
-    /// Returns the node of the subtask that it waits for.
+    /// Returns the node of the subtask that the call waits for, if any.
     pub fn subtask(&self) -> Option<&str> {
         match &self.wanted {
             Wanted::Subtask { node } => Some(node),
@@ -69,38 +71,38 @@ impl Wait {
 pub enum Wanted {
     /// The end of a subtask.
     Subtask {
-        /// Its node.
+        /// The subtask's node.
         node: String,
     },
-    /// A lock, or more time for one that the task holds.
+    /// A lock, or an extension of one that the task holds.
     Lock {
-        /// Its name.
+        /// The lock's name.
         name: String,
-        /// How long it is held.
+        /// Time to hold the lock, in milliseconds.
         hold_ms: u64,
     },
     /// The release of a lock.
     Unlock {
-        /// Its name.
+        /// The lock's name.
         name: String,
     },
-    /// The leadership of a group, if it is free or the task's own.
+    /// The leadership of a group, if it is vacant or the task already holds it.
     Leader {
         /// The group.
         name: String,
-        /// How long it is held.
+        /// Time to hold the leadership, in milliseconds.
         hold_ms: u64,
     },
     /// The arrival of other tasks.
     Barrier {
-        /// Its name.
+        /// The barrier's name.
         name: String,
         /// Number of tasks that pass together.
         parties: u32,
     },
     /// The result of a vote.
     Vote {
-        /// Its name.
+        /// The vote's name.
         name: String,
         /// The task's ballot.
         choice: String,
@@ -109,14 +111,14 @@ pub enum Wanted {
     },
     /// A version of another task's artifact.
     Version {
-        /// That task.
+        /// The task that owns the artifact.
         of: TaskId,
         /// The last version that the caller knows.
         after: u32,
     },
-    /// A version of a shared artifact. A read or a change of any artifact that does not wait has `after` 0.
+    /// A version of a shared artifact. `after` is 0 for a read or change of any artifact that does not wait.
     Artifact {
-        /// Its name.
+        /// The artifact's name.
         name: String,
         /// The last version that the caller knows.
         after: u32,
@@ -125,9 +127,9 @@ pub enum Wanted {
     },
     /// A change that was made before a restart, and now counts as the caller's.
     EarlierChange {
-        /// Its key.
+        /// The change's key.
         key: ToolCallId,
-        /// Its position among the changes with that key.
+        /// The change's position among the changes with that key.
         position: usize,
     },
     /// The outcome of a call that the parent job makes. It is granted if the call has had an effect.
@@ -137,14 +139,14 @@ pub enum Wanted {
 /// The outcome of a waiting call.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WaitOutcome {
-    /// Whether the call got what it asked for.
+    /// Whether the request was granted.
     pub is_granted: bool,
     /// The message for the agent.
     pub text: String,
-    /// Digest of the conclusion or version that comes with it.
+    /// Digest of the accompanying conclusion or artifact version.
     pub body: Option<Digest>,
     /// For a lock or a leadership: the time at which it expires.
     pub held_until: Option<Timestamp>,
-    /// For a subtask: its cost, which the caller's own limits lose.
+    /// For a subtask: its cost, which counts against the caller's own limits.
     pub spent: Amount,
 }

@@ -16,10 +16,10 @@ use crate::digest::Digest;
 /// The tool that runs commands.
 pub const BASH: &str = "bash";
 
-/// The tools that only a job with a workspace has.
+/// The tools that are available only to jobs with a workspace.
 pub const TOOLS: [&str; 4] = [BASH, "edit_file", "show_changes", "write_file"];
 
-/// The write that applies the patch to the input directory.
+/// The write tool that applies the patch to the input directory.
 pub const APPLY_TOOL: &str = "apply_patch";
 
 /// The name of the artifact with the files that one task has changed.
@@ -31,10 +31,11 @@ pub const CHANGES: &str = "workspace.changes";
 /// The name of the artifact that holds the patch.
 pub const PATCH: &str = "workspace.patch";
 
-/// The contract of a patch that was made for a pause. It includes unfinished work, and is never applied.
+/// The contract of a patch that is created when a job pauses. Such a patch includes unfinished work, and is never
+/// applied.
 pub const INTERIM_PATCH: &str = "workspace.interim";
 
-/// The environment variable with the directory of a program's copy.
+/// The environment variable that gives a program the path of its workspace copy.
 pub const VARIABLE: &str = "ANTHILL_WORKSPACE";
 
 /// Settings of a workspace.
@@ -45,7 +46,7 @@ pub struct WorkspaceSpec {
     pub apply: bool,
     /// Whether files and directories whose names start with a dot are copied.
     pub hidden: bool,
-    /// The blobs that hold the copy. The node sets them, whatever a file says.
+    /// The blobs that hold the copy. Set by the node, which overrides any value in the job file.
     #[schemars(skip)]
     pub base: Vec<Digest>,
     /// Whether commands can read the files that git ignores, other than credentials; the default is true. They can always read
@@ -54,7 +55,7 @@ pub struct WorkspaceSpec {
     pub ignored: Option<bool>,
 }
 
-/// The journal stores fields by position, so there only the last ones can be left out.
+/// The journal encodes fields by position, so in that format only trailing fields can be omitted.
 impl Serialize for WorkspaceSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let has_base = !self.base.is_empty() || self.ignored.is_some() && !serializer.is_human_readable();
@@ -94,7 +95,8 @@ pub(super) enum WorkspaceForm {
     Settings(WorkspaceSpec),
 }
 
-/// Reads either form. An untagged enum would lose the name of a misspelled key.
+/// Deserializes either a boolean or a settings table. An untagged enum is not used, because its error would not name a
+/// misspelled key.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<WorkspaceSpec>, D::Error> {

@@ -1,4 +1,4 @@
-//! The measured benefit of the knowledge: scores against the control group, and the tokens that lessons add.
+//! The measured benefit of learning: scores compared with the control group, and the tokens that lessons add.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use crate::id::ScopePath;
 use crate::knowledge::interval::Interval;
 use crate::ports::clock::Timestamp;
 
-/// Fewest scored runs in each group from which a gain is reported.
+/// Minimum number of scored runs in each group for a gain to be reported.
 pub const GROUP_RUNS_MIN: u64 = 5;
 
 /// The scored runs of jobs and external agents in the last 30 days, on all nodes.
@@ -15,7 +15,7 @@ pub const GROUP_RUNS_MIN: u64 = 5;
 pub struct Benefit {
     /// All kinds of tasks together.
     pub total: GroupComparison,
-    /// The result in words, with what to do next.
+    /// A human-readable summary of the result, with a recommended next step.
     pub advice: String,
     /// All kinds over time: up to 12 periods of equal length, oldest first. Periods without runs are omitted.
     pub periods: Vec<PeriodBenefit>,
@@ -23,7 +23,7 @@ pub struct Benefit {
     pub kinds: Vec<KindBenefit>,
 }
 
-/// The runs of one kind of task, without those of its subkinds.
+/// The runs of one kind of task, excluding its subkinds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KindBenefit {
     /// The kind of an external agent's task, or the scope of a role.

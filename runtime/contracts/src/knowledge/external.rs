@@ -1,4 +1,4 @@
-//! The three calls of agents that anthill does not run: recall, outcome and propose.
+//! The knowledge API for external agents, which anthill does not run: recall, outcome and propose.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,22 +12,22 @@ use crate::fault::UserError;
 use crate::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
 use crate::knowledge::signal::{EvidenceClass, Polarity, SIGNAL_TEXT_BYTES_MAX, SignalState, TaskExcerpt};
 
-/// The kind of a task that names none.
+/// The task kind that is used if a request specifies none.
 pub const DEFAULT_KIND: &str = "general";
 
-/// Most bytes of `task`, `tried` and `why`.
+/// Maximum length of `task`, `tried` and `why`, in bytes.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// Most tags, options or used lessons of one recall.
+/// Maximum number of tags, options or used lessons per recall.
 pub const LIST_ITEMS_MAX: usize = 32;
 
-/// Most bytes of a tag, an option or an episode.
+/// Maximum length of a tag, an option or an episode ID, in bytes.
 pub const LABEL_BYTES_MAX: usize = 200;
 
-/// The highest cost of one task, in US dollars.
+/// Maximum reported cost of one task, in US dollars.
 const COST_MAX: f64 = 1e6;
 
-/// A receipt as an external agent holds it: the node that issued it, and its ID.
+/// An external agent's reference to a receipt: the issuing node and the receipt ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", description = "A receipt that `recall` returned.")]
@@ -78,7 +78,7 @@ impl From<ReceiptToken> for String {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecallQuery {
-    /// The task, in words.
+    /// Description of the task.
     pub task: String,
     /// The category of tasks that share lessons, such as `billing` or `billing/refunds`; defaults to `general`.
     pub kind: Option<ScopePath>,
@@ -154,7 +154,7 @@ pub struct Lesson {
     pub runs: f64,
 }
 
-/// A report of how a task went.
+/// A report of a task's outcome.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OutcomeReport {
@@ -202,22 +202,23 @@ impl OutcomeReport {
     }
 }
 
-/// The effect of a report.
+/// Whether a report counted as evidence, and if not, why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Counting {
-    /// It is evidence.
+    /// The report counts as evidence.
     Counted,
-    /// It is not evidence, and the receipt stays open.
+    /// The report is the agent's own and does not count as evidence. The receipt stays open.
     SelfReport,
-    /// The receipt has an outcome already.
+    /// The receipt already has an outcome.
     Duplicate,
-    /// It is not evidence, because the key's reports disagree with those of other keys. The receipt stays open.
+    /// The report does not count as evidence, because the key's reports disagree with other keys' reports. The receipt
+    /// stays open.
     Distrusted,
 }
 
 impl Counting {
-    /// Returns the reason in words.
+    /// Returns a human-readable explanation.
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Counted => "reported by a checker",
@@ -240,7 +241,7 @@ pub struct OutcomeResponse {
     pub counted: bool,
     /// The report's class of evidence.
     pub counted_as: EvidenceClass,
-    /// Why it was or was not counted, for programs.
+    /// Machine-readable reason why the report was or was not counted.
     pub status: Counting,
     /// Human-readable explanation.
     pub reason: String,
@@ -292,7 +293,7 @@ pub struct ArmReports {
     pub issued: u64,
     /// Receipts with a counted outcome.
     pub reported: u64,
-    /// Of these, outcomes with a cost.
+    /// Counted outcomes that include a cost.
     pub priced: u64,
     /// Sum of their costs in US dollars.
     pub cost: f64,
@@ -307,18 +308,16 @@ pub struct Reporting {
     pub control: ArmReports,
 }
 
-/// An authenticated call on a receipt, as one node forwards it to the issuer.
+/// An authenticated request about a receipt, which a node forwards to the node that issued the receipt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptCall {
-    /// The receipt.
     pub receipt: ReceiptToken,
     /// The caller's ID.
     pub caller: String,
     /// The caller's tenant; `None` for all tenants.
     pub tenant: Option<TenantId>,
-    /// The request.
     pub request: ReceiptRequest,
-    /// Whether the caller has no checker's key. Local agents act as the owner, so that has none either.
+    /// Whether the caller lacks a checker's key. Also true for the owner, because local agents act as the owner.
     #[serde(default)]
     pub is_agent: bool,
 }
@@ -326,29 +325,29 @@ pub struct ReceiptCall {
 /// The request of a [`ReceiptCall`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReceiptRequest {
-    /// Count an outcome.
+    /// Records an outcome.
     Outcome {
         /// Score in thousandths.
         score_milli: u16,
-        /// The class of evidence.
         class: EvidenceClass,
         /// Cost in millionths of a US dollar.
         cost_micro: Option<u64>,
         /// The lessons that the agent used, if it named them.
         #[serde(default)]
         used: Option<Vec<SignalId>>,
-        /// Present if a person reports. An older node ignores it, and returns [`ReceiptResult::Outcome`].
+        /// Present if the reporter is a person. An older node ignores it and returns [`ReceiptResult::Outcome`].
         #[serde(default)]
         verdict: Option<RunVerdict>,
     },
-    /// Add a lesson.
+    /// Adds a lesson.
     Propose {
         /// Advice or warning.
         polarity: Polarity,
         /// The lesson, not yet redacted.
         text: String,
     },
-    /// Add a lesson in place of another. An older node would ignore a new field of `Propose`, but rejects this.
+    /// Adds a lesson that replaces another. This is a separate variant because an older node rejects it, whereas it
+    /// would ignore a new field of `Propose`.
     Supersede {
         /// Advice or warning.
         polarity: Polarity,
@@ -368,7 +367,7 @@ pub struct RunVerdict {
     pub harm: bool,
     /// The lesson, not yet redacted.
     pub lesson: Option<String>,
-    /// Whether it was given for a whole job, and so yields to a verdict on the task.
+    /// Whether the verdict was given for a whole job, in which case a verdict on the task takes precedence.
     pub is_of_job: bool,
 }
 
@@ -383,20 +382,19 @@ pub enum ReceiptResult {
     Proposed(Proposed),
     /// The lesson was rejected for this reason.
     Rejected(String),
-    /// The verdict was handled, and has this lesson.
+    /// The verdict was handled. Includes the lesson made from it, if any.
     Judged(Counting, RecalledTask, Option<Proposed>),
-    /// The request names a lesson that the receipt did not show.
+    /// The request names a lesson that the recall did not return.
     NotShown(SignalId),
 }
 
-/// The task of a receipt.
+/// The task for which a receipt was issued.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecalledTask {
-    /// The tenant.
     pub tenant: TenantId,
     /// The kind of task.
     pub scope: ScopePath,
-    /// The task, if its node has reflection configured.
+    /// An excerpt of the task, if the issuing node has reflection configured.
     pub excerpt: Option<TaskExcerpt>,
 }
 
@@ -417,7 +415,7 @@ pub struct Consolidation {
     pub jobs: Vec<JobId>,
 }
 
-/// Reads `null` as an empty list, which is what clients send for an omitted argument.
+/// Deserializes `null`, which clients send for an omitted argument, as an empty list.
 fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }

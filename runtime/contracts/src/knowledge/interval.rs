@@ -3,10 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Standard errors on either side of an interval that holds 95 of 100 times.
+/// The z-score of a two-sided 95% confidence interval.
 const INTERVAL_Z: f64 = 1.96;
 
-/// The same to more digits, which the scores of jobs are reported with.
+/// A more precise [`INTERVAL_Z`], used for the reported scores of jobs.
 const WILSON_Z: f64 = 1.959_964;
 
 /// An estimate with its 95% interval.
@@ -21,7 +21,7 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// An estimate with its standard deviation.
+    /// Creates a 95% interval from an estimate and its standard deviation.
     pub fn of(mean: f64, sd: f64) -> Self {
         Self {
             mean,
@@ -30,7 +30,7 @@ impl Interval {
         }
     }
 
-    /// Returns Wilson's interval of a mean score from 0 to 1.
+    /// Returns the Wilson score interval for a mean score between 0 and 1.
     pub fn wilson(mean: f64, runs: f64) -> Self {
         if runs < 1.0 {
             return Self {
@@ -51,7 +51,7 @@ impl Interval {
         }
     }
 
-    /// Returns Newcombe's interval of this mean score minus another.
+    /// Returns Newcombe's interval for the difference of two mean scores, `self` minus `other`.
     #[must_use]
     pub fn less(self, other: Self) -> Self {
         let mean = self.mean - other.mean;

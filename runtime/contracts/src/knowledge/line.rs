@@ -1,4 +1,4 @@
-//! Writes a lesson as one line of a prompt, so that it cannot pose as several.
+//! Single-line formatting of lessons for prompts, so that one lesson cannot pose as several.
 
 /// Returns the text without line breaks. Prose is reflowed. Text with quotes, tabs or indentation may be code, so it keeps its
 /// spaces and tabs, and its line breaks become `↵`.
@@ -16,14 +16,15 @@ pub fn lesson_line(text: &str) -> String {
     text.chars().map(inline).collect()
 }
 
-/// Returns untrusted text as a quotation on one line, with at most `bytes_max` bytes of it. It cannot close the quotation marks.
+/// Formats up to `bytes_max` bytes of untrusted text as a single-line quotation. The text cannot close the quotation
+/// marks.
 pub fn quotation(text: &str, bytes_max: usize) -> String {
     let start = &text.trim()[..text.trim().floor_char_boundary(4 * bytes_max)];
     let line = lesson_line(start).replace(['“', '”'], "\"");
     let mut kept = &line[..line.floor_char_boundary(bytes_max)];
     let is_cut = kept.len() < line.len() || start.len() < text.trim().len();
     if is_cut {
-        // A part of a secret would not be masked.
+        // Drop the last, possibly partial token: a truncated secret would not be masked.
         kept = kept.trim_end_matches(|c: char| c.is_ascii_graphic() && !matches!(c, '"' | ','));
     }
     format!("“{kept}{}”", if is_cut { " …" } else { "" })

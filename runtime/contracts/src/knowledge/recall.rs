@@ -1,4 +1,4 @@
-//! What a run asks of the knowledge before it begins, and what it reports when it has ended.
+//! The recall request that precedes a run, and the report that follows it.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,14 @@ use crate::knowledge::signal::{
 use crate::ports::clock::Timestamp;
 use crate::ports::model::Price;
 
-/// Most signals that an agent can be shown; the configuration of a node says how many it is shown.
+/// Upper limit on the number of signals shown to an agent. The node's configuration sets the actual limit.
 pub const SIGNALS_SHOWN_MAX: u32 = 32;
 
-/// Most tokens of the signals that an agent can be shown.
+/// Upper limit on the total tokens of the signals shown to an agent.
 pub const SIGNAL_TOKENS_SHOWN_MAX: u32 = 16_384;
 
-/// Separates a task's own input from the goal and instructions that it shares with other tasks: the paragraph separator.
+/// The Unicode paragraph separator, which separates a task's own input from the goal and instructions that it shares
+/// with other tasks.
 pub const INPUT_END: &str = "\u{2029}";
 
 /// A reference from a job's journal to a knowledge snapshot.
@@ -35,51 +36,48 @@ pub struct Cut {
     pub at: Timestamp,
 }
 
-/// What one agent of a task wants to know before it begins.
+/// A request for the signals to show to one agent of a task before it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecallRequest {
-    /// The id of the receipt that answers it; asking again under one id is answered with the first receipt.
+    /// The ID of the receipt to issue. Repeating a request with the same ID returns the first receipt.
     pub receipt_id: ReceiptId,
-    /// The job.
     pub job_id: JobId,
-    /// The task.
     pub task_id: TaskId,
-    /// What the task is, by its content alone: goal, plan node, agent, document. Everything that is drawn by lot is drawn
-    /// from this and from the cut.
+    /// A digest of the task's content alone: goal, plan node, agent and document. All random choices derive from this
+    /// seed and the snapshot.
     pub seed: Digest,
-    /// The moment as of which the knowledge is read; `None` as it is now.
+    /// The snapshot to read; `None` reads the current knowledge.
     pub cut: Option<Cut>,
-    /// How many tasks of the job are of this task's node: those beside it draw by themselves, and are shown new signals
-    /// the more seldom the more they are.
+    /// The number of tasks in this task's plan node. They sample independently, so the more there are, the less often
+    /// each is shown new signals.
     pub peers: u32,
-    /// The tenant.
     pub tenant: TenantId,
     /// The kind of task.
     pub scope: ScopePath,
-    /// With what the run is made.
+    /// The model, prompts and tools that the run uses.
     pub bundle: BundleClass,
-    /// The task. If a job's task has an input of its own, that comes first, up to [`INPUT_END`].
+    /// The text of the task. If a job's task has its own input, that comes first, followed by [`INPUT_END`].
     pub text: String,
-    /// Values of the task that triggers may require.
+    /// Task attributes that triggers may require.
     pub state: BTreeMap<String, String>,
     /// Schemas of the actions that this agent can follow; other actions are not chosen.
     pub schemas: Vec<String>,
-    /// For those of the schemas that list their actions: the arguments of those that the agent's bundle lists, as
-    /// canonical JSON. No other action of them is chosen.
+    /// For each schema that enumerates its actions, the arguments that the agent's bundle lists, as canonical JSON. No
+    /// other action of such a schema is chosen.
     pub ways: BTreeMap<String, Vec<String>>,
-    /// Whether it can read words; a program that cannot is shown no texts.
+    /// Whether the agent can read text. A program that cannot is shown no text signals.
     pub reads_text: bool,
-    /// Most tokens of everything that is shown.
+    /// Maximum total tokens of the signals to show.
     pub tokens_max: u32,
-    /// Most signals that are shown.
+    /// Maximum number of signals to show.
     pub slots_max: u32,
-    /// The models between which the run is routed, in the order in which ties are decided; none where its model is
-    /// settled. What the other fields say holds for the model that is used where nothing is chosen.
+    /// The candidate models for routing, in tie-breaking order; empty if the run's model is fixed. The other fields
+    /// describe the model that is used if none is chosen.
     pub models: Vec<ModelOption>,
-    /// The share of success that is enough for a model to be taken for its cost.
+    /// The success rate above which models are chosen by cost.
     pub quality_min: Quality,
-    /// Who will say how good the work is. Where answers are known beforehand, work that every check accepts may still
-    /// be found worth nothing.
+    /// The class of evidence that will score the work. If the answers are known in advance, work that passes every
+    /// check can still score zero.
     pub judge: EvidenceClass,
 }
 
@@ -97,7 +95,8 @@ impl RecallRequest {
         (!self.receipt_id.is_external() && !own.trim().is_empty()).then_some(shared)
     }
 
-    /// Whether the agent's bundle lists what a signal advises; nothing where it does not list actions of this schema.
+    /// Returns whether the agent's bundle lists the action that `signal` advises, or `None` if the signal is not an
+    /// action of a schema that the bundle enumerates.
     pub fn lists(&self, signal: &Signal) -> Option<bool> {
         let SignalBody::Action { schema, args } = &signal.body else {
             return None;
@@ -107,27 +106,26 @@ impl RecallRequest {
     }
 }
 
-/// A model that a run may be made with, and what of the run depends on it.
+/// A candidate model for a run, with the request fields that depend on the model.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelOption {
-    /// The model.
     pub model: ModelName,
-    /// With what the run would be made.
+    /// The model, prompts and tools that the run would use.
     pub bundle: BundleClass,
-    /// What it costs; one whose price is not written down counts as free.
+    /// The model's price. A model without one counts as free.
     pub price: Option<Price>,
-    /// Values of the task that this model changes, in the place of those of [`RecallRequest::state`].
+    /// Task attributes that depend on the model. They override their counterparts in [`RecallRequest::state`].
     pub state: BTreeMap<String, String>,
-    /// As [`RecallRequest::schemas`].
+    /// Like [`RecallRequest::schemas`], for this model.
     pub schemas: Vec<String>,
-    /// As [`RecallRequest::reads_text`].
+    /// Like [`RecallRequest::reads_text`], for this model.
     pub reads_text: bool,
-    /// Whether it is out of the question: checks have refused its work on this task, or that of a larger one.
+    /// Whether the model is excluded, because checks rejected its work on this task, or the work of a larger model.
     pub refused: bool,
 }
 
 impl ModelOption {
-    /// Takes the model out of the question whose work on the task was refused, and with it all smaller ones of its list.
+    /// Excludes the model whose work on the task was rejected, and all smaller models, which precede it in `list`.
     pub fn refuse(list: &mut [Self], refused: &ModelName) {
         if let Some(place) = list.iter().position(|option| option.model == *refused) {
             for option in &mut list[..=place] {
@@ -137,32 +135,33 @@ impl ModelOption {
     }
 }
 
-/// What a run has spent: facts, which every node multiplies with its own prices.
+/// The token usage of a run. Each node converts it to a cost with its own prices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Spent {
-    /// Tokens sent to models.
+    /// Model input tokens.
     pub tokens_in: u64,
-    /// Tokens written by models.
+    /// Model output tokens.
     pub tokens_out: u64,
 }
 
-/// How the run behind a receipt ended.
+/// The result of the run for which a receipt was issued.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunReport {
-    /// What it was shown.
+    /// The record of the signals that the run was shown.
     pub receipt: Receipt,
-    /// What is known of its quality, one per class of evidence; the surest counts.
+    /// The run's outcomes, one per evidence class. The most reliable one counts.
     pub outcomes: Vec<Outcome>,
-    /// What its agent proposes; more than [`crate::knowledge::signal::PROPOSALS_PER_RUN_MAX`] are cut off.
+    /// The signals that the agent proposes. Only the first [`crate::knowledge::signal::PROPOSALS_PER_RUN_MAX`] are
+    /// considered.
     pub proposals: Vec<Proposal>,
-    /// How far the proposals may travel.
+    /// The visibility of the proposed signals.
     pub share: Visibility,
-    /// When it ended.
+    /// The time at which the run ended.
     pub at: Timestamp,
-    /// What the run has spent; `None` where that is not known.
+    /// The run's token usage, if known.
     pub spent: Option<Spent>,
-    /// Whether checks have refused its work in all rounds.
+    /// Whether checks rejected the run's work in every round.
     pub refused: bool,
-    /// The key of its bundle's version, under which what it teaches can be withdrawn.
+    /// The key of the run's bundle version, by which anything learned from the run can be withdrawn.
     pub version: Option<Digest>,
 }

@@ -1,6 +1,6 @@
-//! What people and programs are told of the knowledge, and what they tell it: rows, lives, figures, requests.
+//! Requests and reports for inspecting and managing the knowledge base: signal listings, histories and statistics.
 //!
-//! Everything here is read anew from the facts for one tenant and never stored. The readings are made in `signals`.
+//! The `signals` crate computes each report on demand from the facts, for one tenant. Reports are never stored.
 
 use std::collections::BTreeMap;
 
@@ -41,13 +41,13 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Tokens sent to models and written by them, known from this many runs.
+    /// Creates an estimate from `[input, output]` token counts and the number of runs that it is based on.
     pub const fn of(counts: [f64; 2], runs: f64) -> Self {
         let [input, output] = counts;
         Self { input, output, runs }
     }
 
-    /// What they cost, in millionths of a US dollar. A model without a price counts as free.
+    /// Returns the cost in millionths of a US dollar. A model without a price counts as free.
     pub fn cost(&self, price: Option<Price>) -> f64 {
         let Some(price) = price else { return 0.0 };
         let part = |tokens: f64, rate: u64| tokens * rate as f64 / 1e6;
@@ -183,7 +183,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The verdict in words.
+    /// Returns a human-readable description.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Drawn => "selected: sampled gain among the highest",
@@ -279,11 +279,11 @@ pub struct TenantView {
 pub struct Counts {
     /// Runs that requested signals.
     pub recalls: u64,
-    /// Of these, runs in the control group.
+    /// Recalls that were assigned to the control group.
     pub control: u64,
     /// Signals that were shown.
     pub shown: u64,
-    /// Of these, signals with few observed runs.
+    /// Shown signals that had few observed runs.
     pub novel: u64,
     /// Signals that were selected but withheld.
     pub withheld: u64,
@@ -314,7 +314,7 @@ pub struct Stats {
     pub gain: Option<Interval>,
     /// The gain relative to the outcome without knowledge.
     pub lift: Option<f64>,
-    /// The same as `gain`.
+    /// Equal to `gain`.
     pub against_control: Option<Interval>,
     /// Gain measured by withholding individual signals. It is biased, because doubtful ones are withheld more often.
     pub against_withheld: Option<Interval>,
@@ -576,7 +576,7 @@ pub enum Rating {
 }
 
 impl Rating {
-    /// The score of such work, in thousandths.
+    /// Returns the score for this rating, in thousandths.
     pub const fn score_milli(self) -> u16 {
         match self {
             Self::Good => 1000,
@@ -584,7 +584,7 @@ impl Rating {
         }
     }
 
-    /// The word of the command line.
+    /// Returns the name used on the command line.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Good => "good",

@@ -1,4 +1,4 @@
-//! What checked work costs with and without lessons, and the lessons of one job.
+//! The cost of checked work with and without lessons, and the lessons that a job learned and used.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ impl WorkCost {
         }
     }
 
-    /// Adds other tasks.
+    /// Adds `other` to these totals, saturating on overflow.
     pub const fn add(&mut self, other: Self) {
         self.accepted = self.accepted.saturating_add(other.accepted);
         self.calls = self.calls.saturating_add(other.calls);
@@ -48,7 +48,7 @@ pub struct KindCost {
 }
 
 impl KindCost {
-    /// Returns the cost of a kind from that of the treatment group and that of the control group.
+    /// Creates the cost of a task kind from the costs of its treatment and control groups.
     pub const fn new(kind: ScopePath, [treated, control]: [WorkCost; 2]) -> Self {
         Self {
             kind,
@@ -76,12 +76,12 @@ pub struct JobLessons {
 pub struct UsedLesson {
     /// The lesson.
     pub signal: SignalId,
-    /// The hexadecimal number of the node that learned it; null if that is the node that answers, or is unknown.
+    /// The hexadecimal number of the node that learned it; null if that is the responding node, or is unknown.
     pub node: Option<String>,
 }
 
 impl UsedLesson {
-    /// Returns a lesson with the number of the other node that learned it, if there is one.
+    /// Creates an entry. `node` is the number of the node that learned the lesson, if that was another node.
     pub fn new(signal: SignalId, node: Option<u64>) -> Self {
         Self {
             signal,

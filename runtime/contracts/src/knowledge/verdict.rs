@@ -8,10 +8,10 @@ use super::report::Rating;
 use crate::fault::UserError;
 use crate::id::{SignalId, TaskId};
 
-/// Most bytes of a comment and an answer together.
+/// Maximum combined length of a comment and an answer, in bytes.
 const CORRECTION_BYTES_MAX: usize = 550;
 
-/// The start of a lesson that states a right answer.
+/// The prefix of a lesson that states the right answer.
 pub const ANSWER_PREFIX: &str = "Right answer for a similar task: ";
 
 /// A verdict on one task of a job, or on all of them.
@@ -45,7 +45,7 @@ impl JobVerdict {
 pub struct VerdictResponse {
     /// Number of tasks whose verdict is new or has changed.
     pub changed: u64,
-    /// Number of tasks that had this verdict already, or keep their own under a verdict on the job.
+    /// Number of tasks that already had this verdict, or whose own verdict takes precedence over a verdict on the job.
     pub unchanged: u64,
     /// The lessons made from the comment and the answer, one for each kind of task.
     pub lessons: Vec<Proposed>,

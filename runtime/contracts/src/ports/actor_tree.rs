@@ -1,4 +1,4 @@
-//! The supervisors and actors that are alive on each node.
+//! A view of the live supervision tree of each node.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,7 +24,7 @@ pub struct NodeTree {
     pub name: String,
     /// Its supervisors and actors. Each follows its supervisor, which is the nearest row before it with a lower depth.
     pub actors: Vec<ActorRow>,
-    /// The number of jobs and agents that are left out, because the tree is too large.
+    /// The number of jobs and agents that are omitted because the tree is too large.
     pub omitted: u64,
     /// The reason why the node's tree could not be read.
     pub error: Option<String>,
@@ -40,7 +40,7 @@ pub enum ActorKind {
     Supervisor,
     /// The actor that runs tool calls.
     Executor,
-    /// The actor that keeps and gossips lessons.
+    /// The actor that stores and gossips lessons.
     Knowledge,
     /// The actor that owns a job's journal and starts its agents.
     Lead,
@@ -67,7 +67,7 @@ pub enum ActorState {
 }
 
 impl ActorState {
-    /// Returns its name in JSON.
+    /// Returns the name used in JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -84,7 +84,7 @@ impl ActorState {
 pub struct ActorRow {
     /// The id by which it can be crashed, such as `NODE:knowledge`, `JOB:lead` or `JOB/TASK`. Supervisors have none.
     pub id: Option<String>,
-    /// The number of rows above it.
+    /// Its depth in the tree: the number of its ancestors.
     pub depth: usize,
     /// Its kind.
     pub kind: ActorKind,
@@ -113,7 +113,7 @@ pub struct ActorRow {
 }
 
 impl ActorRow {
-    /// Returns a running row without details.
+    /// Creates a row in the running state, with default values in its other fields.
     pub fn new(depth: usize, kind: ActorKind, name: impl Into<String>) -> Self {
         Self {
             depth,
@@ -123,7 +123,7 @@ impl ActorRow {
         }
     }
 
-    /// Whether it has an actor that can be crashed now.
+    /// Whether the row is a running actor that can be crashed on request.
     pub fn can_crash(&self) -> bool {
         self.id.is_some() && self.state == ActorState::Running
     }

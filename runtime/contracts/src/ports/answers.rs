@@ -1,5 +1,5 @@
-//! Answers that were given to requests with an idempotency key: a caller that has not heard one sends its request again, and
-//! hears the same.
+//! Stored responses to requests with an idempotency key, so that a caller that retries a request receives the same
+//! response.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,10 +10,11 @@ use crate::id::TenantId;
 use crate::ports::colony::Answer;
 use crate::ports::identity::{Caller, caller_id};
 
-/// Most characters of an idempotency key.
+/// Maximum length of an idempotency key, in characters.
 pub const KEY_CHARS_MAX: usize = 200;
 
-/// Refuses an idempotency key that could not be told from another one by a person.
+/// Checks that an idempotency key consists of 1 to [`KEY_CHARS_MAX`] visible ASCII characters, so that a person can
+/// distinguish it from other keys.
 pub fn check_key(key: &str) -> Result<(), UserError> {
     if (1..=KEY_CHARS_MAX).contains(&key.len()) && key.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(());
@@ -22,19 +23,18 @@ pub fn check_key(key: &str) -> Result<(), UserError> {
     Err(UserError::new(&codes::REQUEST_INVALID, message))
 }
 
-/// A key with those who use it: each caller has keys of its own, for each tenant in whose name it acts.
+/// An idempotency key with its namespace. Each caller has a separate namespace for each tenant that it acts for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestKey {
-    /// The tenant; `None` for all.
+    /// The caller's tenant; `None` if it has access to all tenants.
     pub tenant: Option<TenantId>,
-    /// The name of the caller.
+    /// The caller's ID.
     pub caller: String,
-    /// The key.
     pub key: String,
 }
 
 impl RequestKey {
-    /// The key of a caller.
+    /// Validates `key` and scopes it to `caller`.
     pub fn of(caller: &Caller, key: &str) -> Result<Self, UserError> {
         check_key(key)?;
         Ok(Self {
@@ -45,45 +45,45 @@ impl RequestKey {
     }
 }
 
-/// An answer as it was given. Fields are only ever added at the end, with a default.
+/// A stored HTTP response. Add fields only at the end, with a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GivenAnswer {
     /// The hash of the request.
     pub asked: Digest,
-    /// Its status, as HTTP numbers it.
+    /// The HTTP status code.
     pub status: u16,
-    /// The content type of its body.
     pub content_type: Option<String>,
-    /// Its body.
     pub body: String,
 }
 
 impl GivenAnswer {
-    /// Most bytes of a body that is kept.
+    /// Maximum size of a stored response body, in bytes.
     pub const BODY_BYTES_MAX: usize = 60 * 1024;
 }
 
 /// The outcome of claiming a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyClaim {
-    /// The caller runs the request, and then calls `keep` or `forget`.
+    /// The caller must run the request, and then call `keep` or `forget`.
     Granted,
     /// Another node is running a request with this key.
     InFlight,
-    /// An earlier request got this answer.
+    /// An earlier request with this key received this response.
     Answered(GivenAnswer),
 }
 
-/// Keeps answers for a day.
+/// Stores the responses to idempotent requests for one day.
 pub trait GivenAnswers: Send + Sync {
-    /// Claims a key against other nodes; the caller excludes its own node's requests. If the daemon dies before the request ends,
-    /// retries get the answer `interrupted`, or run again if there is none.
+    /// Claims a key against other nodes. The caller must exclude concurrent requests on its own node.
+    ///
+    /// If the daemon dies before the request ends, retries receive the `interrupted` response, or run again if that is
+    /// `None`.
     fn claim(&self, key: RequestKey, interrupted: Option<GivenAnswer>) -> Answer<'_, KeyClaim>;
 
-    /// Keeps the answer that is about to be given under a key. Answers when that is durable.
+    /// Stores the response that is about to be sent for `key`. Returns once it is durable.
     fn keep(&self, key: RequestKey, given: GivenAnswer) -> Answer<'_, ()>;
 
-    /// Releases a claim without an answer.
+    /// Releases a claim without storing a response.
     fn forget(&self, key: RequestKey) -> Answer<'_, ()>;
 }
 

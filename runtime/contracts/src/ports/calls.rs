@@ -1,4 +1,4 @@
-//! Tool calls as people see them: rows of the effect ledger, and the queries over them.
+//! User-facing views of tool calls: rows of the effect ledger, and queries over them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -87,9 +87,8 @@ pub struct CallView {
 /// A position in a list that is ordered by job and then by position within the job; written `JOB:POSITION`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallCursor {
-    /// The job.
     pub job_id: JobId,
-    /// The position.
+    /// The position in the job's ledger.
     pub position: u64,
 }
 
@@ -116,26 +115,26 @@ impl FromStr for CallCursor {
 /// Selects ledger entries. They are listed by job, oldest first, and then by position.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CallFilter {
-    /// Only this tenant's.
+    /// Only calls of this tenant.
     pub tenant: Option<TenantId>,
-    /// Only this job's.
+    /// Only calls of this job.
     pub job_id: Option<JobId>,
-    /// Only those in this state.
+    /// Only calls in this state.
     pub state: Option<CallState>,
-    /// Only those whose call id, or whose latest approval id, starts with this text.
+    /// Only calls whose ID, or whose latest approval ID, starts with this prefix.
     pub id_prefix: Option<String>,
-    /// Only those after this one.
+    /// Only calls after this cursor.
     pub after: Option<CallCursor>,
     /// Maximum number of rows.
     pub rows_max: usize,
 }
 
-/// The calls of one tenant that wait for a person.
+/// Counts of one tenant's calls that are waiting for a person.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OpenCalls {
     /// Number of calls waiting for approval.
     pub waiting: u64,
-    /// Time since which the oldest of them has waited.
+    /// The time at which the oldest call waiting for approval started to wait.
     pub waiting_since: Option<Timestamp>,
     /// Number of effects in doubt.
     pub in_doubt: u64,

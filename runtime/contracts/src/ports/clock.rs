@@ -1,7 +1,7 @@
-//! Time as a port, so that a simulation can own it.
+//! The clock port, which lets a simulation control time.
 //!
-//! Two clocks, never mixed: the wall clock is shown to people and written into the journal; the monotonic one
-//! decides timeouts, leases and windows. A wall jump of a day changes no decision.
+//! There are two clocks, which must not be mixed. The wall clock is displayed to users and written to the journal. The
+//! monotonic clock drives timeouts, leases and windows, so even a wall clock jump of a day changes no decision.
 
 use std::fmt;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -16,33 +16,31 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
 
-/// Milliseconds of an hour.
 const HOUR_MS: u64 = 3_600_000;
 
-/// Milliseconds of a day.
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 impl Timestamp {
-    /// When the hour began in which it lies.
+    /// Rounds down to the start of the hour.
     #[must_use]
     pub const fn start_of_hour(self) -> Self {
         Self(self.0 - self.0 % HOUR_MS)
     }
 
-    /// When the day began in which it lies, in UTC.
+    /// Rounds down to the start of the day, in UTC.
     #[must_use]
     pub const fn start_of_day(self) -> Self {
         Self(self.0 - self.0 % DAY_MS)
     }
 
-    /// When the month began in which it lies, in UTC.
+    /// Rounds down to the start of the month, in UTC.
     #[must_use]
     pub fn start_of_month(self) -> Self {
         let (_, _, day) = civil_date(self.0 / DAY_MS);
         Self(self.start_of_day().0 - (day - 1) * DAY_MS)
     }
 
-    /// The moment without its seconds, for people.
+    /// Formats the time for display, without seconds.
     pub fn to_minute(self) -> String {
         let text = self.to_string();
         format!("{}Z", text.get(..16).unwrap_or(&text))
@@ -65,16 +63,16 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// The two clocks that a part may ask for.
+/// A source of wall clock time and monotonic time.
 pub trait Clock: Send + Sync {
-    /// The wall clock.
+    /// Returns the wall clock time.
     fn now(&self) -> Timestamp;
 
-    /// Time since some fixed moment of this process; never goes back.
+    /// Returns the time since a fixed point in this process. It must never decrease.
     fn mono(&self) -> Duration;
 }
 
-/// The clocks of the operating system. Wired in by the composition root and by benches, and nowhere else.
+/// The operating system's clocks. Only the composition root and benchmarks create one.
 #[derive(Debug, Clone)]
 pub struct SystemClock {
     start: Instant,
@@ -114,7 +112,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// Year, month and day of a count of days since 1970-01-01 (Howard Hinnant, "chrono-compatible date algorithms").
+/// Converts days since 1970-01-01 to a year, month and day (Howard Hinnant, "chrono-compatible date algorithms").
 fn civil_date(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
     let era = shifted / 146_097;

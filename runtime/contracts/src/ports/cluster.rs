@@ -1,10 +1,11 @@
-//! Coordination of the daemons that share a store: node leases, the owner of each job, commands and the control version.
+//! Coordination of the daemons that share a store: node leases, job ownership, commands and the control version.
 //!
-//! No rule here reads a clock that two machines share. A node renews its lease by incrementing a counter. Another node expires the
-//! lease after it has seen the same count for a whole lease period, measured on its own monotonic clock while it was in contact with
-//! the store. So a clock that jumps expires nobody, and after an outage of the store every node has one period to renew.
+//! The protocol does not rely on synchronized clocks. A node renews its lease by incrementing a counter. Another node
+//! expires the lease after it has seen the same count for a whole lease period, measured on its own monotonic clock
+//! while it was in contact with the store. A clock jump therefore expires no lease, and after a store outage every node
+//! has one period to renew.
 //!
-//! Every method may be called again after an unknown outcome.
+//! Every method must be safe to retry after an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +18,14 @@ use crate::ports::clock::Timestamp;
 use crate::ports::control::ControlSpace;
 use crate::ports::store::StoreError;
 
-/// The result of a call to the store.
+/// The future that a store operation returns.
 pub type Stored<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// Resources that a job needs and a node offers, such as `folder:docs`, `bundle:triage` or `provider:openai`.
 pub type Resources = BTreeSet<String>;
 
-/// Whether a card's offers include a need. A need such as `folder:docs@web` names a tenant; an offer without one is for all tenants.
+/// Whether a node's `offers` satisfy `need`. A need such as `folder:docs@web` names a tenant; an offer without a tenant
+/// applies to all tenants.
 pub fn is_offered(need: &str, offers: &Resources) -> bool {
     // Elsewhere, as in a model's name, `@` is an ordinary character.
     let has_tenant = need.starts_with("folder:") || need.starts_with("bundle:");
@@ -34,16 +36,17 @@ pub fn is_offered(need: &str, offers: &Resources) -> bool {
     offers.contains(need) || for_all.is_some_and(|resource| offers.contains(resource))
 }
 
-/// Format numbers by the name of the format, such as `event`.
+/// Format versions by format name, such as `event`.
 pub type Formats = BTreeMap<String, u32>;
 
-/// A node's description of itself. It is stored as JSON, so that nodes of different versions read each other's.
+/// A node's description of itself. It is stored as JSON, so that nodes of different versions can read each other's
+/// cards.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeCard {
-    /// A name for people, which stays the same across restarts.
+    /// A display name that is stable across restarts.
     pub name: String,
-    /// The version of the program.
+    /// The version of anthill that the node runs.
     pub version: String,
     /// The address of its fleet links, once it listens.
     pub address: Option<String>,
@@ -51,7 +54,7 @@ pub struct NodeCard {
     pub fleet_number: u64,
     /// Its lease period in milliseconds. Other nodes wait this long before they expire it.
     pub lease_ms: u64,
-    /// The newest formats that it reads.
+    /// The newest format versions that the node can read.
     pub formats: Formats,
     /// Hashes of the settings that should be equal on all nodes, by configuration key.
     pub settings: BTreeMap<String, Digest>,
@@ -68,9 +71,9 @@ pub struct NodeCard {
 pub struct Heartbeat {
     /// The node. Every start, and every rejoin after an expired lease, has a new id.
     pub node_id: NodeId,
-    /// Its position in the order of joining. The live node with the lowest rank does the work that only one may do.
+    /// The node's position in join order. The live node with the lowest rank does the work that only one node may do.
     pub rank: u64,
-    /// How often it has renewed its lease.
+    /// The number of times that the node has renewed its lease.
     pub renewals: u64,
     /// The control version that it has applied.
     pub applied: u64,
@@ -89,10 +92,10 @@ pub struct Renewal {
     pub jobs: u64,
 }
 
-/// The one recurring request of a node.
+/// The single request that a node periodically sends to the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Poll {
-    /// The node.
+    /// The polling node.
     pub node_id: NodeId,
     /// The renewal, if one is due. Without it the poll writes nothing.
     pub renewal: Option<Renewal>,
@@ -111,14 +114,14 @@ pub struct Polled {
     pub commands: Vec<CommandId>,
 }
 
-/// Why a node's row is removed.
+/// The reason for removing a node's row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departure {
-    /// It stopped in order. Its jobs are not blamed.
+    /// The node shut down gracefully. No death is counted for its jobs.
     Left,
-    /// Its count stayed at `renewals` for a whole lease period. Each of its jobs counts one more death.
+    /// The node's renewal count stayed at `renewals` for a whole lease period. A death is counted for each of its jobs.
     Expired {
-        /// The count that was observed. The node stays if it has renewed since.
+        /// The observed count. The node is not removed if it has renewed since.
         renewals: u64,
     },
 }
@@ -126,24 +129,22 @@ pub enum Departure {
 /// The ownership row of a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
-    /// The job.
     pub job_id: JobId,
-    /// Its tenant.
     pub tenant: TenantId,
-    /// The live node that owns it.
+    /// The live node that owns the job.
     pub owner: Option<NodeId>,
     /// The time from which a node should claim it; `None` while it has an owner, waits for a person, or has ended.
     pub wake_at: Option<Timestamp>,
     /// The resources that its owner must offer.
     pub needs: Resources,
-    /// The number of its owners that died in a row while it made no progress.
+    /// The number of consecutive owners that died while the job made no progress.
     pub deaths: u32,
-    /// Its progress when `deaths` was last set, as a number that only its owners interpret.
+    /// The job's progress when `deaths` was last set. The value is opaque to all but the job's owners.
     pub progress: u64,
 }
 
 impl Assignment {
-    /// The row of a job that has no history and no owner.
+    /// Creates the row of a job that has no history and no owner.
     pub const fn new(job_id: JobId, tenant: TenantId) -> Self {
         Self {
             job_id,
@@ -160,11 +161,10 @@ impl Assignment {
 /// A request to own one job, which need not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acquisition {
-    /// The node that asks.
+    /// The requesting node.
     pub node_id: NodeId,
-    /// The job.
     pub job_id: JobId,
-    /// Its tenant.
+    /// The job's tenant.
     pub tenant: TenantId,
     /// The maximum number of jobs of this tenant that may have an owner, this one included.
     pub tenant_jobs_max: Option<usize>,
@@ -173,7 +173,7 @@ pub struct Acquisition {
 /// The outcome of an [`Acquisition`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Acquired {
-    /// The node owns the job, now or already.
+    /// The node owns the job, possibly from an earlier request.
     Granted(Assignment),
     /// Another live node owns it.
     Owned(NodeId),
@@ -184,13 +184,13 @@ pub enum Acquired {
 /// A request to own jobs that are due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// The node that asks.
+    /// The requesting node.
     pub node_id: NodeId,
     /// Jobs whose wake time is this or earlier are due.
     pub now: Timestamp,
-    /// Only jobs whose needs are all among these.
+    /// The node's resources. Only jobs whose needs are all among them are claimed.
     pub offers: Resources,
-    /// The maximum number of jobs to claim, the earliest wake times first.
+    /// The maximum number of jobs to claim, in order of wake time.
     pub jobs_max: usize,
     /// The maximum number of owned jobs over all nodes, for the tenants that have a limit.
     pub tenant_jobs_max: BTreeMap<TenantId, usize>,
@@ -199,22 +199,21 @@ pub struct Claim {
 /// The jobs of one tenant that have a slot or wait for one, read in one snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TenantQueue {
-    /// The number of jobs that have an owner, without plain calls and children.
+    /// The number of jobs that have an owner, excluding plain model calls and child jobs.
     pub running: usize,
     /// The number of jobs that are due and have no owner.
     pub waiting: usize,
-    /// The one of these that is claimed first.
+    /// The waiting job that will be claimed first.
     pub first: Option<JobId>,
 }
 
-/// The id of a command, drawn at random by its sender.
+/// The ID of a command, chosen at random by its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommandId(pub [u8; 16]);
 
-/// A request from one node to another. It is removed with the row of its sender.
+/// A request from one node to another. It is removed when its sender's row is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// Its id.
     pub id: CommandId,
     /// The sender.
     pub from: NodeId,
@@ -228,10 +227,10 @@ pub struct Command {
     pub reply: Option<Vec<u8>>,
 }
 
-/// The tables through which daemons coordinate. A method that gives a node something fails with [`StoreError::LeaseLost`] unless that
-/// node is live.
+/// The tables through which daemons coordinate. A method that grants something to a node must fail with
+/// [`StoreError::LeaseLost`] if that node is not live.
 pub trait Coordinator: Send + Sync {
-    /// Adds a live node. An id that has departed must not be used again.
+    /// Adds a live node. The ID of a departed node must not be reused.
     fn join(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()>;
 
     /// Replaces the card of a live node.
@@ -240,35 +239,36 @@ pub trait Coordinator: Send + Sync {
     /// Returns the cards of the live nodes.
     fn cards(&self) -> Stored<'_, BTreeMap<NodeId, NodeCard>>;
 
-    /// Renews the lease if asked to, and returns the state of the cluster. This is one query.
+    /// Renews the lease if the poll includes a renewal, and returns the state of the cluster, all in one query.
     fn poll(&self, poll: Poll) -> Stored<'_, Polled>;
 
-    /// Removes a node, and returns whether this call did. In the same transaction each of its jobs loses its owner, gets a new
-    /// epoch and becomes due, so no later append of that node succeeds.
+    /// Removes a node, and returns whether this call removed it. In the same transaction, each of its jobs must lose
+    /// its owner, get a new epoch and become due, so that no later append by that node succeeds.
     fn depart(&self, node_id: NodeId, departure: Departure) -> Stored<'_, bool>;
 
     /// Makes a node the owner of a job, unless another live node owns it.
     fn acquire(&self, acquisition: Acquisition) -> Stored<'_, Acquired>;
 
-    /// Returns the number of jobs that are due at this time and have no owner, by their needs.
+    /// Counts the jobs that are due at `now` and have no owner, grouped by their needs.
     fn unclaimed(&self, now: Timestamp) -> Stored<'_, BTreeMap<Resources, u64>>;
 
-    /// Returns those of them that have exactly these needs. Only the coordinator of a cluster has jobs that no node can run.
+    /// Returns the due, unowned jobs that have exactly these needs. The default returns none, because only a cluster
+    /// has jobs that no node can run.
     fn unclaimed_with(&self, _needs: Resources, _now: Timestamp) -> Stored<'_, Vec<Assignment>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Returns the queue of a tenant at this time.
+    /// Returns a tenant's queue as of `now`.
     fn queue(&self, tenant: TenantId, now: Timestamp) -> Stored<'_, TenantQueue>;
 
-    /// Makes a node the owner of due jobs, and returns them. Two nodes never get the same job.
+    /// Makes a node the owner of due jobs, and returns them. Two nodes must never get the same job.
     fn claim(&self, claim: Claim) -> Stored<'_, Vec<Assignment>>;
 
-    /// Stores these rows, skipping those of jobs that the node does not own. A row whose `owner` is `None` releases its job; the
-    /// `owner` of any other must be the node.
+    /// Stores `rows`, skipping any job that the node does not own. Each row's `owner` must be either the node, or
+    /// `None` to release the job.
     fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> Stored<'_, ()>;
 
-    /// Returns the rows of those of these jobs that have one.
+    /// Returns the rows of the given jobs, omitting jobs that have none.
     fn assignments(&self, jobs: Vec<JobId>) -> Stored<'_, Vec<Assignment>>;
 
     /// Returns the rows of all jobs that have an owner.
@@ -277,7 +277,7 @@ pub trait Coordinator: Send + Sync {
     /// Stores a command, unless one with its id exists.
     fn send(&self, command: Command) -> Stored<'_, ()>;
 
-    /// Returns those of these commands that exist.
+    /// Returns the commands with these IDs, omitting any that do not exist.
     fn commands(&self, ids: Vec<CommandId>) -> Stored<'_, Vec<Command>>;
 
     /// Stores the reply to a command.

@@ -1,10 +1,11 @@
-//! A colony of agents as its callers use it: in their own process, beside a daemon, or over a network.
+//! The services that anthill offers to a caller, whether in the caller's own process, alongside a daemon, or over a
+//! network.
 //!
-//! Every value of these ports was made for one caller, by a [`ColonyGate`] or by a client that holds the caller's key. So
-//! no method takes a tenant and none can forget one: what is not the caller's is not there, and is answered as what does
-//! not exist. The way rejected was a tenant as an argument of each read; one wrong argument shows all of another team.
+//! Each service is bound to one caller, by a [`ColonyGate`] or by a client that holds the caller's key. No method takes
+//! a tenant, so none can omit the tenant check, and data that the caller may not see is reported as nonexistent. A
+//! tenant argument on each read is not used, because one wrong argument would expose all of another team's data.
 //!
-//! Errors are those that people see. Their codes say what to do, on each side of a network alike.
+//! Errors are user-facing. Their codes indicate what to do, and are the same on both sides of a network.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,44 +56,44 @@ use crate::ports::operations::{HoldControl, TenantReads, Upkeep};
 use crate::ports::rollouts::RolloutControl;
 use crate::ports::store::{ALL_ROWS, ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, TaskRow};
 
-/// What a method answers later.
+/// The future that a service method returns.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, UserError>>;
 
-/// A function that changes the results of a batch before a caller gets them.
+/// A function that modifies the results of a batch before they are returned to the caller.
 pub type BatchFilter = dyn Fn(&mut BatchResults) + Send + Sync;
 
-/// Everything that happens to a job, in order. It ends behind [`JobUpdate::Ended`], or with an error.
+/// An ordered stream of a job's updates. It ends after [`JobUpdate::Ended`], or with an error.
 pub type JobUpdates = BoxStream<'static, Result<JobUpdate, UserError>>;
 
-/// Most rows of one answer over a network; in one process there is no such bound.
+/// Maximum number of rows in one response over a network. In-process calls have no such limit.
 pub const PAGE_ROWS_MAX: usize = 1000;
 
-/// What one caller can do with a colony. Clones are for the same caller.
+/// The services available to one caller. Clones are bound to the same caller.
 #[derive(Clone)]
 pub struct Colony {
-    /// Its jobs, to look at.
+    /// Reads jobs.
     pub jobs: Arc<dyn JobReads>,
-    /// Its jobs, to submit, resume, cancel and judge.
+    /// Submits, resumes, cancels and rates jobs.
     pub control: Arc<dyn JobControl>,
-    /// What was learned, to look at.
+    /// Reads the knowledge base.
     pub knowledge: Arc<dyn KnowledgeReads>,
-    /// What was learned, to add to and to take back.
+    /// Adds to the knowledge base and revokes signals.
     pub teaching: Arc<dyn KnowledgeControl>,
-    /// Documents that jobs can be given.
+    /// Stores documents for use as job inputs.
     pub uploads: Arc<dyn Uploads>,
-    /// Bundles that jobs can name.
+    /// Manages the bundles that jobs can name.
     pub bundles: Arc<dyn BundleControl>,
-    /// New versions of bundles on their way into use.
+    /// Manages rollouts of new bundle versions.
     pub rollouts: Arc<dyn RolloutControl>,
-    /// Keys for further callers.
+    /// Manages API keys.
     pub keys: Arc<dyn KeyControl>,
-    /// Work that is held back.
+    /// Places and releases holds.
     pub holds: Arc<dyn HoldControl>,
-    /// What tenants do and spend.
+    /// Reports the activity and spending of tenants.
     pub tenants: Arc<dyn TenantReads>,
-    /// What keeps a daemon in order.
+    /// Runs maintenance operations on the daemon.
     pub upkeep: Arc<dyn Upkeep>,
-    /// The other daemons that share what they learn.
+    /// Manages the fleet of daemons that share knowledge.
     pub fleet: Arc<dyn FleetControl>,
     /// The paths that a server replaces in its responses to this caller.
     pub private_paths: Arc<[PrivatePath]>,
@@ -103,36 +104,37 @@ pub struct Colony {
 pub struct PrivatePath {
     /// The absolute path. Each `/*` at its end matches one more component.
     pub path: String,
-    /// Its replacement, such as the name under which the operator has listed it. A `*` becomes the last matched component.
+    /// The replacement, such as the name under which the operator has listed the path. A `*` expands to the last
+    /// matched component.
     pub name: String,
     /// Whether users' own text may plausibly mention the path. It is then left unchanged in such text.
     pub is_common: bool,
 }
 
-/// The only way to a colony in this process.
+/// The only entry point to the services of this process.
 pub trait ColonyGate: Send + Sync {
-    /// The colony as this caller may use it; refused while its process has none open.
+    /// Returns the services bound to `caller`. Fails while the process has no services open.
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError>;
 
-    /// The gateway as this caller may use it. Only a daemon has one.
+    /// Returns the gateway bound to `caller`. Only a daemon has one; the default returns an error.
     fn gateway(&self, caller: &Caller) -> Result<Arc<dyn Gateway>, UserError> {
         let message = format!("this server has no gateway for {}", caller.name);
         Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
     }
 
-    /// Returns the reports that only a daemon has, as this caller may see them.
+    /// Returns the daemon-only reports, bound to `caller`. The default returns an error.
     fn inspection(&self, caller: &Caller) -> Result<Arc<dyn Inspection>, UserError> {
         let message = format!("this server has no such report for {}", caller.name);
         Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
     }
 
-    /// Returns the conversations of the caller's tenant. Only a daemon has them.
+    /// Returns the conversations of the caller's tenant. Only a daemon has them; the default returns an error.
     fn conversations(&self, caller: &Caller) -> Result<Arc<dyn Conversations>, UserError> {
         let message = format!("this server has no conversations for {}", caller.name);
         Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
     }
 
-    /// Returns what an end user's token allows.
+    /// Returns the rights that an end user's token grants. The default rejects every token.
     fn chat_grant(&self, _token: String) -> Answer<'_, ChatGrant> {
         Box::pin(std::future::ready(Err(UserError::new(
             &crate::codes::CALLER_UNKNOWN,
@@ -140,7 +142,8 @@ pub trait ColonyGate: Send + Sync {
         ))))
     }
 
-    /// Waits until a change in flight cannot finish soon, because the cluster's database is unavailable.
+    /// Resolves, with the error to report, once a change in flight cannot finish soon because the cluster's database is
+    /// unavailable. The default never resolves.
     fn outage(&self) -> BoxFuture<'static, UserError> {
         Box::pin(std::future::pending())
     }
@@ -160,57 +163,61 @@ pub struct JobView {
     pub is_queued: bool,
 }
 
-/// Looks at jobs. Works beside a process that holds the data directory as well.
+/// Read access to jobs. It also works while another process holds the data directory.
 pub trait JobReads: Send + Sync {
-    /// Jobs, the newest first. The filter narrows what the caller sees and never widens it.
+    /// Lists jobs, newest first. The filter can narrow what the caller sees, but must never widen it.
     fn list(&self, filter: JobFilter) -> Answer<'_, Vec<JobView>>;
 
-    /// One job.
+    /// Returns one job.
     fn show(&self, job_id: JobId) -> Answer<'_, JobView>;
 
-    /// Why it does not move, or what it does.
+    /// Explains what the job is doing, or why it is not making progress.
     fn why(&self, job_id: JobId) -> Answer<'_, Why>;
 
-    /// How two jobs of one tenant differ.
+    /// Compares two jobs of the same tenant.
     fn compare(&self, jobs: [JobId; 2]) -> Answer<'_, Comparison>;
 
-    /// Its plan as it stands, the nodes included without which it goes on; it has none before the plan is made.
+    /// Returns the job's current plan, including the nodes that the job has dropped. The plan is empty until it has
+    /// been created.
     fn plan(&self, job_id: JobId) -> Answer<'_, Plan>;
 
-    /// Its tasks, in the order in which they became known: those at these positions, from 0.
+    /// Returns the job's tasks at these zero-based positions, in the order in which they became known.
     fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<TaskRow>>;
 
-    /// Its recorded steps, in their order: those at these positions, from 0.
+    /// Returns the job's recorded steps at these zero-based positions, in order.
     fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<StepRow>>;
 
-    /// Versions of its artifacts, in the order in which they were posted, with their reviews: those at these positions, from 0.
+    /// Returns the job's artifact versions at these zero-based positions, with their reviews, in the order in which
+    /// they were posted.
     fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<ArtifactRow>>;
 
-    /// All of its tasks.
+    /// Returns all of the job's tasks.
     fn tasks(&self, job_id: JobId) -> Answer<'_, Vec<TaskRow>> {
         self.tasks_at(job_id, ALL_ROWS)
     }
 
-    /// All of its steps.
+    /// Returns all of the job's steps.
     fn steps(&self, job_id: JobId) -> Answer<'_, Vec<StepRow>> {
         self.steps_at(job_id, ALL_ROWS)
     }
 
-    /// All versions of its artifacts.
+    /// Returns all versions of the job's artifacts.
     fn artifacts(&self, job_id: JobId) -> Answer<'_, Vec<ArtifactRow>> {
         self.artifacts_at(job_id, ALL_ROWS)
     }
 
-    /// Entries of the effect ledgers of the caller's jobs. The filter narrows what the caller sees and never widens it.
+    /// Lists entries of the effect ledgers of the caller's jobs. The filter can narrow what the caller sees, but must
+    /// never widen it.
     fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>>;
 
-    /// One page of all tool calls of the caller's jobs, reads included.
+    /// Returns one page of all tool calls of the caller's jobs, including reads.
     fn audit_calls(&self, query: CallAuditQuery) -> Answer<'_, CallAudit>;
 
-    /// Frames of its journal from number `from_seq` on, at most `frames_max`; none where there are none yet.
+    /// Returns up to `frames_max` frames of the job's journal, starting at `from_seq`. The list is empty if there are
+    /// no such frames yet.
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>>;
 
-    /// Returns its specification, which its first frame holds.
+    /// Returns the job's specification, from its first frame.
     fn spec(&self, job_id: JobId) -> Answer<'_, Option<Arc<JobSpec>>> {
         Box::pin(async move {
             Ok(self
@@ -222,39 +229,39 @@ pub trait JobReads: Send + Sync {
         })
     }
 
-    /// A body that its journal or its bundle names. Any other address is answered as one that does not exist, also where
-    /// another job has such a body.
+    /// Returns a blob that the job's journal or bundle references. Any other digest must be reported as nonexistent,
+    /// even if another job has that blob.
     fn body(&self, job_id: JobId, digest: Digest) -> Answer<'_, Blob>;
 
-    /// Walks the chain of one journal, or of all, and every body that it names. Only those who see all tenants have all
-    /// walked.
+    /// Verifies the hash chain of one journal, or of all journals, and every blob that they reference. Verifying all of
+    /// them requires access to all tenants.
     fn verify(&self, job_id: Option<JobId>) -> Answer<'_, AuditReport>;
 
-    /// Every frame from number `from_seq` on, and what follows until the run ends that is under way or about to begin. Of a
-    /// job without one, what is recorded and then how it stands.
+    /// Streams the job's frames from `from_seq`, then live updates until the current or imminent run ends. If there is
+    /// no such run, the stream ends with the job's current status.
     fn watch(&self, job_id: JobId, from_seq: u64) -> Answer<'_, JobUpdates>;
 
-    /// Returns a batch of a table's rows, counted from 0, with their results so far.
+    /// Returns a batch of a table's rows, with their results so far. Batches are numbered from 0.
     fn batch(&self, job_id: JobId, batch: usize) -> Answer<'_, BatchResults> {
         Box::pin(async move { Err(table::invalid(format!("{job_id} has no batch {batch}"))) })
     }
 
-    /// Returns the restarts of its tasks, and of those of its child jobs.
+    /// Returns the task restarts of the job and of its child jobs.
     fn restarts(&self, _job_id: JobId) -> Answer<'_, JobRestarts> {
         Box::pin(async { Ok(JobRestarts::default()) })
     }
 
-    /// Returns the supervisors and actors that are alive, of one job with its children or of all.
+    /// Returns the live supervisors and actors of one job and its child jobs, or of all jobs.
     fn actor_tree(&self, _job_id: Option<JobId>) -> Answer<'_, ActorTree> {
         Box::pin(async { Ok(ActorTree::default()) })
     }
 
-    /// Returns the lessons that it has learned and used.
+    /// Returns the lessons that the job has learned and used.
     fn lessons(&self, _job_id: JobId) -> Answer<'_, JobLessons> {
         Box::pin(async { Ok(JobLessons::default()) })
     }
 
-    /// Returns all rows as a file. `filter` may change each batch first.
+    /// Returns all rows of a table as the contents of a file. `filter` is applied to each batch first.
     fn table<'a>(
         &'a self,
         job_id: JobId,
@@ -269,10 +276,10 @@ pub trait JobReads: Send + Sync {
 /// A job to submit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Submission {
-    /// What is asked for. Its tenant counts only where the caller sees all tenants.
+    /// The job's specification. Its tenant is ignored unless the caller has access to all tenants.
     pub spec: JobSpec,
-    /// Under which name: the same name with the same job answers with the job that it has started, also after a restart.
-    /// 1 to 200 visible ASCII characters.
+    /// An idempotency key of 1 to 200 visible ASCII characters. Submitting the same job with the same key returns the
+    /// existing job, even after a restart.
     pub key: Option<String>,
 }
 
@@ -299,65 +306,69 @@ pub struct InvalidWork {
     pub because: String,
 }
 
-/// Begins, resumes and ends jobs.
+/// Starts, resumes and cancels jobs.
 pub trait JobControl: Send + Sync {
-    /// Kills the actor with this id, or the only one with this name, and returns it. Its supervisor restarts it.
+    /// Kills the actor with this ID, or the only one with this name, and returns its row. Its supervisor restarts it.
     fn crash(&self, actor: String) -> Answer<'_, ActorRow> {
         Box::pin(async move { Err(UserError::new(&crate::codes::ACTOR_NOT_FOUND, actor)) })
     }
 
-    /// Accepts a job, and answers when it is durable.
+    /// Submits a job. Returns its ID once the job is durable.
     fn submit(&self, submission: Submission) -> Answer<'_, JobId>;
 
-    /// Says what a job would do and what it may cost, and does none of it. What the caller may not submit is refused.
+    /// Forecasts what a job would do and what it may cost, without running any of it. Rejects a job that the caller may
+    /// not submit.
     fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast>;
 
-    /// Starts a job that is served the record of another one until its requests differ. Returns its id when it is durable.
+    /// Starts a job that replays the recorded steps of `parent` until its requests differ. Returns its ID once the job
+    /// is durable.
     fn fork(&self, parent: JobId, request: ForkRequest) -> Answer<'_, JobId>;
 
-    /// Goes on with a job that has paused or lost its process. Answers when its lead has begun.
+    /// Resumes a job that is paused or whose process has died. Returns once its lead has started.
     fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()>;
 
-    /// Ends a job for good, running or not. Answers when that is durable.
+    /// Cancels a job permanently, whether or not it is running. Returns once the cancellation is durable.
     fn cancel(&self, job_id: JobId) -> Answer<'_, JobEnd>;
 
-    /// Records a person's verdict in place of a checker's outcome or an earlier verdict.
+    /// Records a person's verdict, which replaces a checker's outcome or an earlier verdict.
     fn judge(&self, job_id: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse>;
 
-    /// Answers the question of a task that waits for a person, and answers itself when that is durable. The same answer
-    /// once more changes nothing; another one is [`codes::QUESTION_CLOSED`](crate::codes::QUESTION_CLOSED).
+    /// Submits the answer to the question of a task that is waiting for a person, and returns once it is durable.
+    /// Repeating the same answer has no effect; a different one fails with
+    /// [`codes::QUESTION_CLOSED`](crate::codes::QUESTION_CLOSED).
     fn answer(&self, job_id: JobId, task_id: TaskId, text: String) -> Answer<'_, ()>;
 
-    /// Answers a request for approval. Returns the call as it is once the answer is durable.
+    /// Approves or denies a call that is waiting for approval. Returns the updated call once the decision is durable.
     fn approve(&self, approval_id: ApprovalId, verdict: Verdict) -> Answer<'_, CallView>;
 
-    /// Whether the submitter of a job may approve its calls, if that is known without a request.
+    /// Returns whether the submitter of a job may approve its calls, or `None` if that is unknown without a request.
     fn allows_self_approval(&self) -> Option<bool> {
         None
     }
 
-    /// Resolves an effect in doubt, also of a job that has ended. Returns the call as it is once that is durable.
+    /// Resolves an effect in doubt, even if its job has ended. Returns the updated call once the resolution is durable.
     fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> Answer<'_, CallView>;
 
-    /// Starts to undo the writes of a job that has ended, the latest first. Returns when its lead has started.
+    /// Starts undoing the writes of a job that has ended, latest first. Returns once its lead has started.
     fn compensate(&self, job_id: JobId) -> Answer<'_, ()>;
 
-    /// Raises limits of a job that has not ended, running or not. A dimension without one keeps its own.
+    /// Raises the budget of a job that has not ended, whether or not it is running. An omitted dimension keeps its
+    /// limit.
     fn top_up(&self, job_id: JobId, budget: Limits) -> Answer<'_, ()>;
 }
 
-/// Looks at what was learned, as far as the caller's tenant may see it.
+/// Read access to the knowledge that is visible to the caller's tenant.
 pub trait KnowledgeReads: Send + Sync {
-    /// Signals, strongest evidence first.
+    /// Lists signals, strongest evidence first.
     fn signals(&self, filter: SignalFilter) -> Answer<'_, Vec<SignalRow>>;
 
-    /// The life of one signal.
+    /// Returns the history and evidence of one signal.
     fn signal(&self, signal: SignalId) -> Answer<'_, SignalLife>;
 
-    /// What a run would be shown now, and why not the rest.
+    /// Returns the signals that a run would be shown now, and why the other candidates would not be.
     fn query(&self, query: KnowledgeQuery) -> Answer<'_, QueryAnswer>;
 
-    /// What the knowledge is worth.
+    /// Returns knowledge statistics, including the measured benefit.
     fn stats(&self) -> Answer<'_, KnowledgeStats>;
 
     /// Returns the part of the statistics that compares runs with the control group.
@@ -365,22 +376,23 @@ pub trait KnowledgeReads: Send + Sync {
         Box::pin(async { Ok(self.stats().await?.benefit) })
     }
 
-    /// Returns what checked work has cost in each kind of task, the most costly first.
+    /// Returns the cost of checked work for each kind of task, most expensive first.
     fn costs(&self) -> Answer<'_, Vec<KindCost>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Everything that the tenant may carry elsewhere, without what the older export `known` holds; that may be empty.
+    /// Exports all facts that the tenant may transfer elsewhere, except the ones in `known`, which is an earlier export
+    /// or empty.
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>>;
 }
 
-/// Changes what was learned. Answers when that is durable.
+/// Write access to the knowledge base. Each method returns once its change is durable.
 pub trait KnowledgeControl: Send + Sync {
     /// Chooses lessons for the task of an external agent, and issues a receipt.
     fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled>;
 
-    /// Returns the receipt and the lessons of the model endpoint's response that is recorded under this name, or else new ones.
-    /// The receipt is erased with any of these end users.
+    /// Like [`Self::recall`], for a call of the model endpoint. Reuses the receipt and lessons of the earlier response
+    /// with this digest, if it has any. The receipt is erased when any of the given end users is.
     fn recall_for_call(
         &self,
         query: RecallQuery,
@@ -390,10 +402,10 @@ pub trait KnowledgeControl: Send + Sync {
         self.recall(query)
     }
 
-    /// Reports the outcome of such a task. Only the first report by a checker counts.
+    /// Reports the outcome of an external agent's task. Only the first report by a checker counts.
     fn outcome(&self, report: OutcomeReport) -> Answer<'_, OutcomeResponse>;
 
-    /// Adds a lesson that such a task taught.
+    /// Adds a lesson learned from an external agent's task.
     fn propose(&self, proposal: LessonProposal) -> Answer<'_, Proposed>;
 
     /// Pins or unpins a lesson for the caller's tenant.
@@ -405,10 +417,10 @@ pub trait KnowledgeControl: Send + Sync {
     /// Adds a signal.
     fn contribute(&self, contribution: SignalContribution) -> Answer<'_, ContributionOutcome>;
 
-    /// Takes signals out of use, and says what they have reached among the caller's jobs.
+    /// Revokes signals, and returns their impact on the caller's jobs.
     fn revoke(&self, request: RevocationRequest) -> Answer<'_, Reach>;
 
-    /// Takes in what another colony has exported.
+    /// Imports the facts that another deployment has exported.
     fn import(&self, export: Vec<u8>) -> Answer<'_, ImportOutcome>;
 }
 
@@ -423,7 +435,7 @@ pub struct Upload {
     pub bytes: u64,
 }
 
-/// Takes documents in, for jobs of the caller's tenant alone.
+/// Stores uploaded documents, which only the jobs of the caller's tenant can use.
 pub trait Uploads: Send + Sync {
     /// Stores the files of a tar, tar.gz or zip archive. Returns when all of them are durable.
     fn take(&self, archive: BoxStream<'static, std::io::Result<Vec<u8>>>) -> Answer<'_, Upload>;
@@ -452,70 +464,75 @@ pub struct BundleVersion {
     pub pushed_at: Timestamp,
 }
 
-/// Takes bundles of the caller's tenant in, and says for which version the name of each stands. A job keeps the version on
-/// which it began.
+/// Stores the bundles of the caller's tenant, and tracks the version that each name resolves to. A job keeps the
+/// version that it started with.
 pub trait BundleControl: Send + Sync {
-    /// The bundles that the operator has listed, and every version that the tenant has pushed, the newest first.
+    /// Lists the bundles that the operator has configured and every version that the tenant has pushed, newest first.
     fn list(&self) -> Answer<'_, Vec<BundleRow>>;
 
-    /// The bundle on which a new job runs that has this name for it.
+    /// Returns the bundle that a new job with this bundle name would use.
     fn show(&self, name: String) -> Answer<'_, Bundle>;
 
-    /// Stores an archive of a bundle's folder. One with programs, or with secrets of the daemon's machine, is rejected.
-    /// The first version under a name is in use at once, a later one when it is promoted. Answers when that is durable.
+    /// Stores an archive of a bundle's directory, and returns once it is durable. Rejects a bundle that has programs or
+    /// uses secrets of the daemon's machine.
+    ///
+    /// The first version under a name is used immediately, and later versions once they are promoted.
     fn push(&self, archive: Vec<u8>) -> Answer<'_, BundleRow>;
 
-    /// Lets a name stand for the version with this address. Answers when that is durable.
+    /// Makes `name` resolve to the version with this address. Returns once the change is durable.
     fn promote(&self, name: String, address: Digest) -> Answer<'_, BundleRow>;
 
-    /// Lets a name stand for the version that was in use before. Answers when that is durable.
+    /// Makes `name` resolve to the version that was previously in use. Returns once the change is durable.
     fn rollback(&self, name: String) -> Answer<'_, BundleRow>;
 
-    /// Removes a bundle with all its versions, unless open jobs run on it. Answers when that is durable.
+    /// Removes a bundle with all its versions, unless open jobs use it. Returns once the removal is durable.
     fn remove(&self, name: String) -> Answer<'_, ()>;
 }
 
-/// Makes of a job what may be submitted for a caller: its tenant, its inputs, its bundle and its models.
+/// Admission control for jobs: resolves and authorizes a job's tenant, inputs, bundle and models for a caller.
 pub trait Admission: Send + Sync {
-    /// The job as it is submitted. Of a caller who does not own the process, inputs become folders that the operator has
-    /// listed or uploads of its tenant, and every other path is refused. Blocks on the disk.
+    /// Returns the spec to submit. Unless the caller owns the process, each input must resolve to a folder that the
+    /// operator has listed or to an upload of the caller's tenant; any other path is rejected. Blocks on disk I/O.
     fn admit(&self, caller: &Caller, spec: JobSpec) -> Result<JobSpec, UserError>;
 
-    /// Rejects resuming an admitted job whose tenant has since lost access to its inputs or bundle. Blocks on the disk.
+    /// Checks that an admitted job may resume. Fails if its tenant has since lost access to its inputs or bundle.
+    /// Blocks on disk I/O.
     fn readmit(&self, spec: &JobSpec) -> Result<(), UserError> {
         let _ = spec;
         Ok(())
     }
 
-    /// Rejects a caller that could not have submitted a journaled job's inputs and bundle itself. Blocks on the disk.
+    /// Checks that `caller` may fork a journaled job. Fails if the caller could not have submitted the job's inputs and
+    /// bundle itself. Blocks on disk I/O.
     fn check_fork(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
         let _ = (caller, spec);
         Ok(())
     }
 
-    /// Returns the resources that this node lists in its card. Blocks on the disk.
+    /// Returns the resources that this node lists in its card. Blocks on disk I/O.
     fn offers(&self) -> Resources {
         Resources::new()
     }
 
-    /// Returns the resources that a node needs to run a job, either as submitted or as journaled. The spec's tenant must be the
-    /// job's. Blocks on the disk and the store.
+    /// Returns the resources that a node needs to run a job, either as submitted or as journaled. The spec's tenant
+    /// must be the job's. Blocks on disk I/O and the store.
     fn needs(&self, spec: &JobSpec) -> Resources {
         let _ = spec;
         Resources::new()
     }
 
-    /// Returns those of these needs that this node meets, including needs that no card can list, such as paths. Blocks on the disk.
+    /// Returns the subset of `needs` that this node meets, including needs that no card can list, such as paths. Blocks
+    /// on disk I/O.
     fn met(&self, needs: Resources) -> Resources {
         needs
     }
 
-    /// Returns the number of plain calls of the model endpoint that the node may have in flight.
+    /// Returns the maximum number of plain calls of the model endpoint that the node may have in flight.
     fn calls_max(&self) -> usize {
         1
     }
 
-    /// Most jobs that a tenant may run at once, where that is limited.
+    /// Returns the maximum number of jobs that a tenant may run at once, if it has a limit.
     fn jobs_max(&self, tenant: &TenantId) -> Option<usize> {
         let _ = tenant;
         None
@@ -527,10 +544,10 @@ pub trait Admission: Send + Sync {
     }
 }
 
-/// The tenant for which a caller that sees several of them speaks, as HTTP names it.
+/// The HTTP header with which a caller that has access to several tenants selects the one to act for.
 pub const TENANT_HEADER: &str = "anthill-tenant";
 
-/// The tenant of a request that names one, as far as the caller may speak for it.
+/// Restricts `caller` to the tenant that a request names, if any. Fails if the caller may not act for that tenant.
 pub fn speaking_for(caller: Caller, tenant: Option<TenantId>) -> Result<Caller, UserError> {
     let Some(tenant) = tenant else { return Ok(caller) };
     let name = caller.name.clone();

@@ -1,9 +1,10 @@
-//! Small facts that a daemon must not lose and that belong to no job: keys, and what was submitted under which name.
+//! The control store: small durable records that belong to no job, such as API keys and idempotency keys.
 //!
-//! One verb writes: a row is replaced if it is still what the writer has read. So a count, a lease or a claim can be kept
-//! here without a lock, by several processes on one data directory as well. Journals stay what jobs are told by.
+//! Every write is a compare-and-swap on one row. Counters, leases and claims therefore need no lock, even if several
+//! processes share a data directory. Journals remain the source of truth for jobs.
 //!
-//! Beside these rows stands who has changed what: entries that are only ever added, each with the change that it tells of.
+//! The store also holds the audit log: append-only entries that record who changed what, each committed with the change
+//! that it describes.
 
 use futures::future::BoxFuture;
 
@@ -12,30 +13,30 @@ use crate::ports::clock::Timestamp;
 use crate::ports::operations::AuditEntry;
 use crate::ports::store::{Scrub, StoreError, TrailReport};
 
-/// A kind of rows; names are unique within it.
+/// A namespace of rows. Row names are unique within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ControlSpace {
     /// API keys, by their ids.
     Keys,
     /// Submitted jobs, by tenant and idempotency key.
     Submissions,
-    /// What a daemon writes to see that it can.
+    /// Rows that a daemon writes to check that the store is writable.
     Probes,
-    /// Work that operators hold back, by tenant and scope.
+    /// Holds that operators have placed, by tenant and scope.
     Holds,
-    /// Jobs that a person keeps whatever their age, by their ids; each holds who that is.
+    /// Jobs that a person has exempted from garbage collection, by job ID. Each row names that person.
     Kept,
-    /// Answers to requests with an idempotency key, by tenant, caller and key.
+    /// Responses to requests with an idempotency key, by tenant, caller and key.
     Answers,
-    /// For which version of a pushed bundle its name stands, by tenant and name.
+    /// The version that each pushed bundle's name resolves to, by tenant and name.
     Bundles,
-    /// Which open jobs the last start of a daemon went on with, until it is known that this went well.
+    /// The open jobs that the daemon resumed at its last start, retained until they are known not to crash it.
     Starts,
-    /// Work that operators let go on with less, by tenant and scope.
+    /// Degradation levels that operators have set, by tenant and scope.
     Levels,
-    /// Up to when a collector of traces was told everything.
+    /// The time up to which all traces have been exported to the collector.
     Traces,
-    /// Keys that operators have given to the first admin, by their ids.
+    /// The initial admin keys that operators have supplied, by key ID.
     GivenKeys,
     /// Settings that apply to every node of a cluster, such as the policy.
     Settings,
@@ -43,7 +44,8 @@ pub enum ControlSpace {
     Accounts,
     /// The authority, members and revocations of a cluster's fleet.
     Fleet,
-    /// The time of each key's last use, by its id. It is apart from the key, so that a use changes no watched row.
+    /// The time of each key's last use, by key ID. It is stored separately from the key, so that using a key changes no
+    /// watched row.
     KeyUses,
     /// Sessions and sign-in links of the console, by expiry time.
     Sessions,
@@ -59,7 +61,7 @@ pub enum ControlSpace {
     Conversations,
     /// The entries, message IDs and snapshots of conversations, by their IDs.
     ConversationLogs,
-    /// The conversations that have work, by its due time.
+    /// The conversations that have pending work, by due time.
     ConversationWakes,
     /// The notes of agents, by hashed end user and name.
     UserNotes,
@@ -70,7 +72,6 @@ pub enum ControlSpace {
 }
 
 impl ControlSpace {
-    /// Every space.
     pub const ALL: [Self; 26] = [
         Self::Keys,
         Self::Submissions,
@@ -100,7 +101,8 @@ impl ControlSpace {
         Self::Teachers,
     ];
 
-    /// Whether nodes cache its rows. In a shared store, a write to such a space raises the control version in the same transaction.
+    /// Whether nodes cache this space's rows. In a shared store, a write to such a space increments the control version
+    /// in the same transaction.
     pub const fn is_watched(self) -> bool {
         matches!(
             self,
@@ -114,7 +116,7 @@ impl ControlSpace {
         )
     }
 
-    /// The word under which its rows are stored; it never changes.
+    /// Returns the name under which the space's rows are stored. It must never change.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Keys => "keys",
@@ -147,41 +149,41 @@ impl ControlSpace {
     }
 }
 
-/// One row.
+/// A row of the control store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ControlRow {
-    /// Its name, 1 to [`Self::NAME_BYTES_MAX`] bytes.
+    /// The row's name, 1 to [`Self::NAME_BYTES_MAX`] bytes.
     pub name: String,
-    /// How often it was written; 0 for one that is not there.
+    /// The number of times that the row has been written; 0 if it does not exist.
     pub version: u64,
-    /// What it holds, at most [`Self::VALUE_BYTES_MAX`] bytes.
+    /// The row's value, at most [`Self::VALUE_BYTES_MAX`] bytes.
     pub value: Vec<u8>,
 }
 
 impl ControlRow {
-    /// Longest name, in bytes.
+    /// Maximum length of a name, in bytes.
     pub const NAME_BYTES_MAX: usize = 512;
-    /// Longest value, in bytes.
+    /// Maximum length of a value, in bytes.
     pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 }
 
-/// A change of one row.
+/// A change to one row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ControlChange {
-    /// What [`ControlStore::swap`] does.
+    /// Writes the row, like [`ControlStore::swap`].
     Swap(ControlSpace, ControlRow),
-    /// What [`ControlStore::remove`] does, to the row of this name and version.
+    /// Removes the row with this name and version, like [`ControlStore::remove`].
     Remove(ControlSpace, String, u64),
 }
 
-/// Where such rows are kept. What was acknowledged survives a power cut.
+/// Durable storage for control rows. An acknowledged write must survive a power failure.
 pub trait ControlStore: Send + Sync {
-    /// One row.
+    /// Returns the row with this name, if it exists.
     fn get(&self, space: ControlSpace, name: String)
     -> BoxFuture<'_, Result<Option<ControlRow>, StoreError>>;
 
-    /// Rows behind this name, in the order of their names, at most `rows_max`. A damaged one comes without its value, so that
-    /// it hides no other one.
+    /// Returns up to `rows_max` rows whose names sort after `after`, in name order. A corrupt row must be returned
+    /// without its value, so that it does not hide the others.
     fn list(
         &self,
         space: ControlSpace,
@@ -189,11 +191,11 @@ pub trait ControlStore: Send + Sync {
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ControlRow>, StoreError>>;
 
-    /// Writes a row whose stored version is still `row.version`, and answers whether it was. 0 writes one that is not there
-    /// yet. Answers when that is durable.
+    /// Writes `row` if its stored version is still `row.version`; version 0 creates a row that does not exist yet.
+    /// Returns whether the row was written, once the write is durable.
     fn swap(&self, space: ControlSpace, row: ControlRow) -> BoxFuture<'_, Result<bool, StoreError>>;
 
-    /// Removes a row whose stored version is still this one, and answers whether it was.
+    /// Removes a row if its stored version is still `version`. Returns whether it was removed.
     fn remove(
         &self,
         space: ControlSpace,
@@ -201,8 +203,8 @@ pub trait ControlStore: Send + Sync {
         version: u64,
     ) -> BoxFuture<'_, Result<bool, StoreError>>;
 
-    /// Puts on record who changes something. A change of a row is made with it: both are durable or neither, and where the row is not
-    /// as the writer has read it, the answer is that neither is.
+    /// Appends `entry` to the audit log and applies `change` atomically: either both are durable or neither is. Returns
+    /// `false`, and writes nothing, if the row's version has changed since the writer read it.
     fn record(
         &self,
         entry: AuditEntry,
@@ -213,9 +215,10 @@ pub trait ControlStore: Send + Sync {
     fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>>;
 }
 
-/// A control store whose audit log can also be listed and shortened.
+/// A control store whose audit log can also be listed and pruned.
 pub trait AuditedControl: ControlStore {
-    /// Returns the entries of one tenant, or of all, newest first: at most `rows_max`, with numbers below `before` if it is given.
+    /// Returns up to `rows_max` audit entries of one tenant, or of all, newest first. If `before` is given, only
+    /// entries with lower numbers are returned.
     fn trail(
         &self,
         tenant: Option<TenantId>,
@@ -223,11 +226,12 @@ pub trait AuditedControl: ControlStore {
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<AuditEntry>, StoreError>>;
 
-    /// Clears the store's own files of what was removed. A database server does that itself.
+    /// Purges deleted data from the store's files. The default does nothing, because a database server does this
+    /// itself.
     fn scrub(&self, _depth: Scrub) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Removes the entries from before this time.
+    /// Removes the audit entries that are older than `before`.
     fn forget_trail(&self, before: Timestamp) -> BoxFuture<'_, Result<(), StoreError>>;
 }

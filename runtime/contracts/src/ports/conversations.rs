@@ -27,37 +27,39 @@ type Answer<'a, T> = BoxFuture<'a, Result<T, UserError>>;
 pub trait Conversations: Send + Sync {
     /// Adds a message to a mailbox, and returns its entry once that is durable.
     fn send(&self, key: String, message: NewMessage) -> Answer<'_, ConversationEntry>;
-    /// Like [`Self::send`], for a trigger. Its settings apply only if the conversation has none.
+    /// Like [`Self::send`], for a message from the trigger `name`. The message's settings apply only if the
+    /// conversation has none.
     fn trigger(&self, name: String, key: String, message: NewMessage) -> Answer<'_, ConversationEntry>;
 
     /// Returns up to `rows_max` conversations after the one with this key, in an arbitrary but stable order.
     fn list(&self, after: Option<String>, rows_max: usize) -> Answer<'_, Vec<ConversationRow>>;
     /// Returns one conversation.
     fn show(&self, key: String) -> Answer<'_, ConversationRow>;
-    /// Returns the next entries of a conversation.
+    /// Returns the entries of a conversation that follow `query.after`.
     fn entries(&self, key: String, query: EntryQuery) -> Answer<'_, Vec<ConversationEntry>>;
-    /// Streams the entries after this number, and the text of the current turn.
+    /// Streams the entries that follow `after`, and the live text of the current turn.
     fn watch(&self, key: String, after: u64) -> Answer<'_, ConversationUpdates>;
 
-    /// Records feedback on a reply, which is a verdict on its job.
+    /// Records feedback on a reply, as a verdict on the reply's job.
     fn feedback(&self, key: String, feedback: Feedback) -> Answer<'_, ConversationEntry>;
 
     /// Creates a token for an end user's browser.
     fn token(&self, request: ChatTokenRequest) -> Answer<'_, ChatToken>;
 
-    /// Has the current turn cancelled, if there is one.
+    /// Requests cancellation of the current turn, if there is one.
     fn stop(&self, key: String) -> Answer<'_, ()>;
     /// Cancels the current turn, and deletes the conversation.
     fn delete(&self, key: String) -> Answer<'_, ()>;
-    /// Returns the notes on an end user.
+    /// Returns the agents' notes about an end user.
     fn notes(&self, user: String) -> Answer<'_, BTreeMap<String, String>>;
-    /// Deletes the notes on an end user.
+    /// Deletes the agents' notes about an end user.
     fn forget(&self, user: String) -> Answer<'_, ()>;
 }
 
-/// The conversations as the agents of their turns reach them.
+/// The interface through which the agent of a turn accesses its conversation.
 pub trait TurnHost: Send + Sync {
-    /// Returns the messages that may join a job, in order; none unless it is the current turn.
+    /// Returns the steering messages that may join a job, in order. The list is empty unless the job is the current
+    /// turn.
     fn steering(&self, tenant: TenantId, key: String, job_id: JobId) -> Answer<'_, Vec<Steering>>;
 
     /// Returns the sink for the text of a job's reply.
@@ -83,7 +85,7 @@ impl TextChange {
         }
     }
 
-    /// Applies it.
+    /// Applies the change to `text`.
     pub fn apply(&self, text: &mut String) {
         if self.replaces {
             text.clear();
@@ -92,10 +94,10 @@ impl TextChange {
     }
 }
 
-/// A conversation's stream.
+/// A stream of a conversation's updates.
 pub type ConversationUpdates = BoxStream<'static, Result<ConversationUpdate, UserError>>;
 
-/// An item of that stream.
+/// An item of [`ConversationUpdates`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConversationUpdate {
     /// The next entry.
@@ -108,7 +110,7 @@ pub enum ConversationUpdate {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Feedback {
-    /// The `seq` of the message that it answers.
+    /// The `seq` of the message that was replied to.
     pub to: u64,
     /// The verdict.
     pub rating: Rating,
@@ -126,14 +128,14 @@ pub struct ChatTokenRequest {
     pub origin: String,
     /// The only chat that it opens; by default any of this user and agent.
     pub chat: Option<String>,
-    /// Its lifetime, up to 3,600; by default 900.
+    /// Its lifetime in seconds, up to 3,600; defaults to 900.
     pub seconds: Option<u32>,
     /// The page's major version of the AI SDK; by default 7. Version 6 cannot withdraw text.
     pub ai_sdk: Option<u8>,
 }
 
 impl ChatTokenRequest {
-    /// Returns the key of a chat's conversation. No ID leads to that of another user or agent.
+    /// Returns the conversation key for a chat ID. No chat ID can map to a conversation of another user or agent.
     pub fn key_of(&self, chat: &str) -> Result<String, UserError> {
         if self.chat.as_ref().is_some_and(|only| only != chat) {
             return Err(UserError::new(
@@ -166,10 +168,10 @@ pub struct ChatToken {
     pub expires_at: Timestamp,
 }
 
-/// The rights of such a token.
+/// The rights that a [`ChatToken`] grants.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ChatGrant {
-    /// Its creator, on whose behalf the turns run.
+    /// The token's creator, on whose behalf the turns run.
     pub issuer: Caller,
     /// The creator's request.
     pub terms: ChatTokenRequest,
@@ -183,7 +185,7 @@ pub struct NewMessage {
     pub text: String,
     /// The sender's ID for it. A message with a known ID is not added again.
     pub id: Option<String>,
-    /// What happens if the conversation is busy.
+    /// The action to take if the conversation is busy.
     #[serde(default)]
     pub if_busy: IfBusy,
     /// Required for the first message. Later ones replace the settings.
@@ -191,7 +193,7 @@ pub struct NewMessage {
 }
 
 impl NewMessage {
-    /// The limit of `text`.
+    /// Maximum length of `text`, in bytes.
     pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 }
 
@@ -204,7 +206,7 @@ pub enum IfBusy {
     Queue,
     /// It joins the current turn after the agent's next tool call, or else waits.
     Steer,
-    /// It cancels the current turn, and then waits behind any earlier messages.
+    /// It cancels the current turn, and is then queued after any earlier messages.
     Interrupt,
     /// It is rejected.
     Reject,
@@ -217,17 +219,17 @@ pub struct ConversationSettings {
     /// The job of each turn, without a goal.
     #[schemars(with = "BTreeMap<String, serde_json::Value>")]
     pub job: Box<JobSpec>,
-    /// The end user whose notes the agent has. It cannot change.
+    /// The end user whose notes the agent uses. It cannot be changed.
     pub user: Option<String>,
     /// Limits for all turns together.
     #[serde(default)]
     pub budget: Limits,
-    /// The idle time after which it is deleted; by default it is kept.
+    /// The idle time after which the conversation is deleted; by default it is never deleted.
     pub keep: Option<Millis>,
     /// The keys of the conversations that its agent may write to.
     #[serde(default)]
     pub peers: Vec<String>,
-    /// Whether turns teach lessons, which can carry an end user's words to others. Requires the role `operator`.
+    /// Whether turns teach lessons, which can expose an end user's text to others. Requires the role `operator`.
     #[serde(default)]
     pub learns: bool,
 }
@@ -266,14 +268,14 @@ pub struct ConversationRow {
     pub current: Option<u64>,
     /// The job of the current turn.
     pub job_id: Option<JobId>,
-    /// What its ended turns and summaries have cost.
+    /// The total cost of its finished turns and summaries.
     pub spent: Amount,
     /// Its pending reminders, by name.
     pub reminders: BTreeMap<String, Reminder>,
 }
 
 impl ConversationRow {
-    /// Returns the row of a conversation of which only the key is known.
+    /// Creates the row of an unreadable conversation, of which only the key is known.
     pub fn unreadable(key: String) -> Self {
         Self {
             key,
@@ -296,7 +298,7 @@ impl ConversationRow {
 pub struct EntryQuery {
     /// The `seq` of the last entry that the caller has.
     pub after: u64,
-    /// How long to wait for an entry, up to 30,000 ms.
+    /// Maximum time to wait for an entry, up to 30,000 ms.
     pub wait_ms: u64,
 }
 
@@ -307,7 +309,7 @@ pub struct ConversationEntry {
     pub seq: u64,
     /// Its time.
     pub at: Timestamp,
-    /// What happened.
+    /// The event.
     #[serde(flatten)]
     pub event: ConversationEvent,
 }
@@ -324,7 +326,7 @@ pub enum ConversationEvent {
         id: Option<String>,
         /// Its source.
         from: MessageSource,
-        /// The sender's choice.
+        /// The action that the sender chose for a busy conversation.
         if_busy: IfBusy,
     },
     /// A turn or a summary has started.
@@ -332,21 +334,21 @@ pub enum ConversationEvent {
         /// The `seq` of the turn's message.
         to: Option<u64>,
     },
-    /// It has a job, whose events include live text.
+    /// The turn or summary has a job, whose events include live text.
     Submitted {
         /// The job.
         job_id: JobId,
     },
-    /// It cannot continue yet, for example without an approval.
+    /// The turn or summary cannot continue yet, for example because it needs an approval.
     Waiting {
         /// The job, unless it could not be submitted yet.
         job_id: Option<JobId>,
         /// The cause.
         detail: String,
     },
-    /// Its job runs again.
+    /// The job has resumed.
     Resumed,
-    /// It is being cancelled.
+    /// The turn or summary is being cancelled.
     Stopped {
         /// The `seq` of the message, unless only a summary is cancelled.
         to: Option<u64>,
@@ -357,13 +359,13 @@ pub enum ConversationEvent {
     Reply {
         /// The `seq` of its message.
         to: u64,
-        /// How it has ended.
+        /// The outcome of the turn.
         #[serde(flatten)]
         end: TurnEnd,
     },
     /// The job that summarizes older turns for the model has ended.
     Summary(TurnEnd),
-    /// A reply has got feedback.
+    /// A reply has received feedback.
     Feedback {
         /// The `seq` of its message.
         to: u64,
@@ -371,7 +373,7 @@ pub enum ConversationEvent {
         rating: Rating,
         /// The comment.
         comment: Option<String>,
-        /// Why the knowledge has not taken it, if so.
+        /// The reason why the feedback was not applied to the knowledge base, if it was not.
         detail: String,
     },
     /// The conversation is being deleted.
@@ -399,18 +401,18 @@ pub struct TurnEnd {
     pub job_id: Option<JobId>,
     /// `succeeded`, `failed` or `cancelled`.
     pub status: JobStatus,
-    /// The text that the agent wrote beside its tool calls. It ends with an empty line.
+    /// The text that the agent wrote alongside its tool calls. It ends with an empty line.
     #[serde(default)]
     pub preface: String,
-    /// The job's output; after a cancel, as much as was shown.
+    /// The job's output; after a cancellation, the part that was already shown.
     pub text: String,
-    /// Why it has not succeeded, or else its job's warnings.
+    /// The reason why the turn did not succeed, or otherwise its job's warnings.
     pub detail: String,
     /// All its writes, and its latest reads.
     pub calls: Vec<TurnCall>,
     /// Its cost.
     pub spent: Amount,
-    /// The `seq` of each message that has joined it. Their replies repeat this one, without calls and cost.
+    /// The `seq` of each message that joined the turn. Their replies repeat this one, without calls and cost.
     #[serde(default)]
     pub steered: Vec<u64>,
 }
@@ -422,7 +424,7 @@ impl TurnEnd {
     }
 }
 
-/// Checks a key, user or message ID. It may become a segment of a URL.
+/// Validates a key, user or message ID, any of which may become a segment of a URL.
 pub fn check_label(what: &str, label: &str) -> Result<(), UserError> {
     if label.len() > 200 || label.contains(char::is_control) || matches!(label, "" | "." | "..") {
         return Err(UserError::new(

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Digest;
 use crate::id::{JobId, TenantId};
 
-/// The data to erase. An end user, a conversation or an upload is that of the caller's tenant.
+/// The data to erase. An end user, a conversation or an upload is looked up in the caller's tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ErasureSubject {
@@ -20,12 +20,13 @@ pub enum ErasureSubject {
     Upload(Digest),
     /// The jobs, conversations, notes and tokens of an end user.
     User(String),
-    /// All data of a tenant but its keys, holds, spending and audit log. Requires access to all tenants.
+    /// All data of a tenant except its keys, holds, spending and audit log. Requires access to all tenants.
     Tenant(TenantId),
 }
 
 impl ErasureSubject {
-    /// Returns its name in records that outlive it. A user or a key may be personal data, so these are hashed.
+    /// Returns the subject's name for records that outlive it. User names and conversation keys are hashed, because
+    /// they may be personal data.
     pub fn pseudonym(&self) -> String {
         match self {
             Self::Job(job_id) => job_id.to_string(),
@@ -61,17 +62,17 @@ pub struct Erasure {
     pub jobs: u64,
     /// Conversations.
     pub conversations: u64,
-    /// Notes on end users.
+    /// Agents' notes about end users.
     pub notes: u64,
     /// Uploads that no other job has read, and a tenant's pushed bundles.
     pub files: u64,
-    /// Lessons that these jobs have taught, and those that were made of them.
+    /// Lessons learned from these jobs, and lessons derived from them.
     pub lessons: u64,
     /// Other jobs that were shown one of these lessons. Their journals keep its text.
     pub shown_to: BTreeSet<JobId>,
     /// In a dry run, the reasons why the erasure would be rejected.
     pub obstacles: Vec<String>,
-    /// The round still in progress, if any. The rest is then empty; repeat the request with this round.
+    /// The round still in progress, if any. The other fields are then empty; repeat the request with this round.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round: Option<u64>,
 }
@@ -84,7 +85,7 @@ pub struct ErasureReport {
     /// The counts and obstacles.
     #[serde(flatten)]
     pub erasure: Erasure,
-    /// Recalls by outside agents and calls of the model endpoint, whose receipts go.
+    /// Recalls by external agents and calls of the model endpoint whose receipts are erased.
     #[serde(default)]
     pub recalls: u64,
     /// Nodes of the cluster that keep their copies until they next start.

@@ -1,10 +1,10 @@
-//! Text extraction from files that are not plain text: PDF, Office and mail.
+//! Text extraction from files that are not plain text: PDF, Office and email.
 
 use serde::{Deserialize, Serialize};
 
 use crate::job::document::SkipReason;
 
-/// Extracts the text of documents. The methods block, and the same file always gives the same text.
+/// Extracts the text of documents. The methods may block, and must always return the same text for the same file.
 pub trait Extractor: Send + Sync {
     /// Whether a file with this path and content needs extraction.
     fn recognizes(&self, path: &str, bytes: &[u8]) -> bool;
@@ -30,7 +30,6 @@ pub trait Extractor: Send + Sync {
 /// Nothing else is markup. A paragraph that starts with `#` or `|` is indented by one space, and `|` in a cell becomes `¦`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Extracted {
-    /// The text.
     pub text: String,
     /// Locations in ascending order. Each covers the text up to the next one.
     pub locations: Vec<Location>,
@@ -41,7 +40,6 @@ pub struct Extracted {
 pub struct Location {
     /// Offset in the extracted text, in bytes.
     pub start: u64,
-    /// The part.
     pub part: Part,
 }
 

@@ -1,6 +1,7 @@
-//! The storage of uploads and pushed bundles. Each is named by a hash of its content, and is stored separately for each tenant.
+//! Storage for uploads and pushed bundles. Items are content-addressed, and are stored separately for each tenant.
 //!
-//! Jobs read files, so a store returns paths on this machine. A store that several nodes share fills a local cache for that.
+//! Jobs read from the file system, so a store returns local paths. A store that several nodes share fills a local cache
+//! to provide them.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -16,16 +17,15 @@ use crate::ports::colony::Upload;
 pub enum FileKind {
     /// A directory of documents.
     Upload,
-    /// The body of a version of a pushed bundle, which is one file.
+    /// A version of a pushed bundle, stored as one file.
     Bundle,
 }
 
-/// The name of a stored item.
+/// The key of a stored item.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileKey {
-    /// The tenant that sent it.
+    /// The tenant that uploaded the item.
     pub tenant: TenantId,
-    /// Its kind.
     pub kind: FileKind,
     /// The hash of its content.
     pub digest: Digest,
@@ -34,7 +34,6 @@ pub struct FileKey {
 /// An entry in a listing of stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredFile {
-    /// Its name.
     pub key: FileKey,
     /// The total size of its files.
     pub bytes: u64,
@@ -53,14 +52,15 @@ pub struct FileFilter {
     pub used_before: Option<Timestamp>,
 }
 
-/// Stores uploads and bundles. An item is either complete and durable, or invisible.
+/// Stores uploads and bundles. An item must be either complete and durable, or invisible.
 ///
-/// A new item with which its tenant's uploads and bundles would exceed `bytes_max` is rejected with `StoreError::TenantFull`.
+/// A new item that would take the total size of its tenant's uploads and bundles above `bytes_max` must be rejected
+/// with `StoreError::TenantFull`.
 pub trait FileStore: Send + Sync {
-    /// Stores the visible files of an archive. An archive that cannot be unpacked is `StoreError::Invalid`.
+    /// Stores the visible files of an archive. Fails with `StoreError::Invalid` if the archive cannot be unpacked.
     fn put_upload(&self, tenant: TenantId, archive: File, bytes_max: Option<u64>) -> Stored<'_, Upload>;
 
-    /// Stores the body of a bundle under its digest.
+    /// Stores a bundle's blob under its digest.
     fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> Stored<'_, ()>;
 
     /// Returns the path of an item on this machine, if the item exists, and marks it as used.
@@ -69,9 +69,10 @@ pub trait FileStore: Send + Sync {
     /// Lists items in the order of their keys.
     fn list(&self, filter: FileFilter) -> Stored<'_, Vec<StoredFile>>;
 
-    /// Removes an item unless it was used after it was listed, and returns whether it did.
+    /// Removes an item unless it was used after it was listed. Returns whether it was removed.
     fn remove(&self, file: StoredFile) -> Stored<'_, bool>;
 
-    /// Deletes the remains of interrupted writes, and this machine's copies of removed items, if they are from before this time.
+    /// Deletes the leftovers of interrupted writes and the local copies of removed items, if they are older than
+    /// `before`.
     fn trim(&self, before: Timestamp) -> Stored<'_, ()>;
 }

@@ -1,8 +1,8 @@
-//! The other nodes of a fleet: how a node meets them, and how its operators see them.
+//! Ports for a fleet: peer events, requests and signatures, and the operators' view of its nodes.
 //!
-//! Links are made by `runtime/cluster`, which knows nothing of what they carry; who is behind a link is vouched for by the
-//! certificates of the fleet. Everything that a node says for others to believe later, when it may be gone, carries its
-//! signature as well.
+//! `runtime/cluster` establishes the links and treats their payload as opaque. The fleet's certificates authenticate
+//! the peer of each link. Any statement that other nodes must be able to verify later, when its author may be gone, is
+//! also signed.
 
 use std::collections::BTreeSet;
 
@@ -16,140 +16,143 @@ use crate::job::budget::Millis;
 use crate::knowledge::external::{ReceiptCall, ReceiptResult};
 use crate::ports::clock::Timestamp;
 
-/// Most nodes of a fleet. Each has links to all others.
+/// Maximum number of nodes in a fleet. Each node has links to all others.
 pub const MEMBERS_MAX: usize = 64;
 
-/// A node, and for whom it works.
+/// A node, with the tenants and sharing groups that it serves.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PeerCard {
-    /// Its number, as in the origins of its facts.
+    /// The node's number, as in the origins of its facts.
     pub node: u64,
-    /// Numbers of the tenants that it works for.
+    /// The numbers of the tenants that the node serves.
     pub tenants: BTreeSet<u128>,
-    /// The groups that it has opted in to.
+    /// The sharing groups that the node has opted in to.
     pub groups: BTreeSet<u32>,
 }
 
-/// Hears of the other nodes. Each call returns at once; what cannot be taken in is dropped, and said again by its sender.
+/// Receives events about other nodes. Methods must return immediately. A message that cannot be handled may be dropped,
+/// because its sender repeats it.
 pub trait PeerEvents: Send + Sync {
-    /// A link to a node is up, or the node works for others than before.
+    /// Called when a link to a node comes up, or when the node's tenants or groups change.
     fn connected(&self, peer: PeerCard);
 
-    /// The last link to a node is gone.
+    /// Called when the last link to a node closes.
     fn gone(&self, node: u64);
 
-    /// A message of the exchange of facts has arrived.
+    /// Called when a gossip message arrives.
     fn arrived(&self, from: u64, message: Vec<u8>);
 
-    /// A node of the same cluster has sent a message for its jobs.
+    /// Called when a node of the same cluster sends a message about jobs.
     fn relayed(&self, _from: u64, _message: Vec<u8>) {}
 
-    /// A node has said what it finds of providers now. This takes the place of all that it has said of them before.
-    /// Who asks no providers need not listen.
+    /// Called when a node reports its current view of model providers. The report replaces all earlier ones from that
+    /// node. An implementation that calls no providers can ignore it.
     fn provider_news(&self, from: u64, news: Vec<ProviderNews>) {
         let _ = (from, news);
     }
 }
 
-/// What a node finds of a model, for those that ask the same one with the same key. It is no fact and is kept nowhere: it
-/// counts until the node says something else, and for some seconds at most.
+/// A node's observations about a model, for nodes that call the same model with the same key. They are not facts and
+/// are never persisted. They apply until the node's next report, and for a few seconds at most.
 ///
-/// Times are lengths and no moments, because the clocks of nodes differ.
+/// Times are durations instead of timestamps, because the nodes' clocks differ.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderNews {
-    /// A fingerprint of the provider's address, the key and the model's name. So neither keys nor names travel, and a node
-    /// with another key passes over it.
+    /// A fingerprint of the provider's address, the key and the model's name. Neither keys nor names are transmitted,
+    /// and a node with a different key ignores the entry.
     pub about: u64,
-    /// How many requests a minute the node itself asks for.
+    /// The node's own demand, in requests per minute.
     pub wanted: u32,
-    /// What the account bears, as far as the node has found that out itself.
+    /// The account's rate limit, if the node has discovered it itself.
     pub pace: Option<ProviderPace>,
-    /// How long the node leaves the model alone, where it has found that it is out of order.
+    /// The time for which the node will not call the model, if it has found the model to be unavailable.
     pub closed_for: Option<Millis>,
 }
 
 impl ProviderNews {
-    /// Most models of which a node says something.
+    /// Maximum number of models that one node reports on.
     pub const MODELS_MAX: usize = 64;
 }
 
-/// The rate that an account bears, for all nodes together.
+/// An account's rate limit, which all nodes share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderPace {
-    /// Requests a minute.
+    /// Requests per minute.
     pub requests: Option<u32>,
-    /// Tokens a minute.
+    /// Tokens per minute.
     pub tokens: Option<u32>,
-    /// How long ago that was learned.
+    /// The time since the limit was discovered.
     pub ago: Millis,
 }
 
-/// What one node asks another one.
+/// A request from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerQuestion {
-    /// How many runs were shown one of these signals, and in how many jobs.
+    /// Counts the runs that were shown one of these signals, and their jobs.
     Exposed {
         /// The signals, at most [`PeerQuestion::SIGNALS_MAX`].
         signals: Vec<SignalId>,
     },
-    /// A call on a receipt that the asked node issued.
+    /// A call on a receipt that the receiving node issued.
     Receipt(ReceiptCall),
 }
 
 impl PeerQuestion {
-    /// Most signals of one question.
+    /// Maximum number of signals in one request.
     pub const SIGNALS_MAX: usize = 4096;
 }
 
-/// What it is answered.
+/// The response to a [`PeerQuestion`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerAnswer {
-    /// To [`PeerQuestion::Exposed`].
+    /// The response to [`PeerQuestion::Exposed`].
     Exposed {
-        /// Runs that were shown one of them, as far back as the node keeps receipts.
+        /// The number of runs that were shown one of the signals, within the node's receipt retention.
         runs: u64,
-        /// Jobs of these runs.
+        /// The number of jobs that these runs belong to.
         jobs: u64,
     },
-    /// To [`PeerQuestion::Receipt`].
+    /// The response to [`PeerQuestion::Receipt`].
     Receipt(ReceiptResult),
 }
 
-/// Asks other nodes of the fleet.
+/// Sends requests to other nodes of the fleet.
 pub trait FleetQuestions: Send + Sync {
-    /// Asks the node with this number. Returns `None` if the fleet has no such other node, or has revoked it.
+    /// Sends a request to the node with this number. Returns `None` if the fleet has no such peer, or has revoked it.
     fn ask(&self, node: u64, question: PeerQuestion) -> BoxFuture<'_, Option<Result<PeerAnswer, String>>>;
 
-    /// Asks all at once. Returns what each has answered, with its name. The error says in words why there is no answer.
+    /// Sends a request to all peers concurrently. Returns each peer's name with its response, or with a human-readable
+    /// error.
     fn ask_all(&self, question: PeerQuestion) -> BoxFuture<'_, Vec<(String, Result<PeerAnswer, String>)>>;
 }
 
-/// Answers what other nodes ask.
+/// Handles requests from other nodes.
 pub trait PeerDesk: Send + Sync {
-    /// Answers a question of a node; the error is told to it in words.
+    /// Handles a request from the node `from`. An error is a human-readable message, which is returned to that node.
     fn answer(&self, from: u64, question: PeerQuestion) -> BoxFuture<'_, Result<PeerAnswer, String>>;
 }
 
-/// Later than every moment: what may be at this time may be from now on.
+/// A timestamp later than any other. Pass it to check what is valid from now on.
 pub const FROM_NOW_ON: Timestamp = Timestamp(u64::MAX);
 
-/// Signs what this node says, and knows what others have signed, and for whom they may speak.
+/// Signs this node's statements, verifies other nodes' signatures, and looks up the tenants that they may act for.
 pub trait Signatures: Send + Sync {
-    /// The signature of this node (Ed25519, RFC 8032).
+    /// Signs `bytes` with this node's key (Ed25519, RFC 8032).
     fn sign(&self, bytes: &[u8]) -> [u8; 64];
 
-    /// Whether a node of the fleet has signed these bytes with a key that no other one had replaced at that time. False for a
-    /// node whose key is not known here.
+    /// Whether the node in `by` signed `bytes` with a key that had not been replaced at the time in `by`. Returns
+    /// `false` if the node's key is not known locally.
     fn is_signed(&self, by: (u64, Timestamp), bytes: &[u8], signature: &[u8; 64]) -> bool;
 
-    /// The tenants for which a node was allowed to work at a time; none where that is all of them, as it is for every node
-    /// where certificates name no tenants.
+    /// Returns the tenants that a node was allowed to serve at a given time. `None` means all tenants, which applies to
+    /// every node if certificates name no tenants.
     fn tenants_of(&self, node: (u64, Timestamp)) -> Option<BTreeSet<u128>> {
         let _ = node;
         None
     }
 
-    /// The groups of a node that may work for some tenants only. One that may work for all gets what they share anyway.
+    /// Returns the sharing groups of a node that is restricted to some tenants. An unrestricted node receives
+    /// everything that tenants share anyway.
     fn groups_of(&self, node: u64) -> BTreeSet<u32> {
         let _ = node;
         BTreeSet::new()
@@ -230,7 +233,8 @@ pub struct JoinTokenRequest {
     /// Name or number prefix of a node that is rejoining after losing its key.
     #[serde(default)]
     pub node: Option<String>,
-    /// The tenants that the node may serve; if empty, all tenants, or those that it already has.
+    /// The tenants that the node may serve. If empty, the node keeps the tenants that it already has, or else may serve
+    /// all.
     #[serde(default)]
     pub tenants: BTreeSet<TenantId>,
     /// Sharing groups of these tenants; the node receives what others share with these groups.
@@ -280,16 +284,17 @@ pub struct RotatedAuthority {
 /// Lists and manages the nodes of a fleet. Changes require access to all tenants and return when they are durable. Without a cluster,
 /// only the node with the fleet's authority accepts them.
 pub trait FleetControl: Send + Sync {
-    /// Every node that is known, by name. [`codes::FLEET_NONE`](crate::codes::FLEET_NONE) where this node has no fleet.
+    /// Lists all known nodes, by name. Fails with [`codes::FLEET_NONE`](crate::codes::FLEET_NONE) if this node is not
+    /// in a fleet.
     fn nodes(&self) -> BoxFuture<'_, Result<Vec<FleetNode>, UserError>>;
 
-    /// Makes a token with which one node can join.
+    /// Creates a token with which one node can join.
     fn create_token(&self, request: JoinTokenRequest) -> BoxFuture<'_, Result<JoinToken, UserError>>;
 
-    /// Revokes for good the node that has this name, or else a number that begins so.
+    /// Permanently revokes the node with this name, or else the one whose number starts with this prefix.
     fn revoke(&self, node: String) -> BoxFuture<'_, Result<RevokedNode, UserError>>;
 
-    /// Has a node of a cluster hand its jobs over and accept no more. The default is the node that answers.
+    /// Makes a cluster node hand over its jobs and accept no more. Defaults to the node that handles the request.
     fn drain(&self, node: Option<String>) -> BoxFuture<'_, Result<DrainedNode, UserError>>;
 
     /// Replaces the certificate authority of a cluster. Returns when every node has a new certificate.

@@ -33,7 +33,7 @@ pub struct RoleDeclaration {
     pub name: String,
     /// The worker's version. Unless it is a candidate, jobs that are submitted from now on go only to workers of this version.
     pub version: Option<String>,
-    /// What the role does.
+    /// A description of the role.
     pub description: Option<String>,
     /// `text` or `json`. Default: `text`.
     pub output: Option<String>,
@@ -55,7 +55,6 @@ pub struct RoleDeclaration {
 /// A role that workers have declared.
 #[derive(Debug, Clone)]
 pub struct WorkerRole {
-    /// Its name.
     pub name: String,
     /// The version in use.
     pub role: Arc<RoleSpec>,
@@ -63,9 +62,9 @@ pub struct WorkerRole {
     pub is_connected: bool,
 }
 
-/// The roles of workers, as every node of a cluster sees them.
+/// The registry of worker roles, which all nodes of a cluster share.
 pub trait WorkerDirectory: Send + Sync {
-    /// Returns those of a tenant.
+    /// Returns the roles that a tenant's workers have declared.
     fn roles(&self, tenant: TenantId) -> BoxFuture<'_, Result<Vec<WorkerRole>, UserError>>;
 }
 
@@ -84,14 +83,15 @@ pub struct LeaseRequest {
     pub roles: Vec<String>,
     /// Its version.
     pub version: Option<String>,
-    /// Maximum number of tasks: 1 to 1 000. It may be 0 if the worker holds any, and those are leased beyond it.
+    /// Maximum number of tasks: 1 to 1 000. It may be 0 if `holding` is not empty. Tasks reserved for this worker are
+    /// leased regardless of this limit.
     pub slots: usize,
     /// Maximum wait for a task, in seconds: 0 to 25.
     pub wait_seconds: u64,
     /// Time after its last message or heartbeat at which a lease ends, in seconds: 1 to 300.
     pub lease_seconds: u64,
-    /// The tasks whose handlers are alive in this worker: at most 10 000. A worker that sends this field leaves a task with an open call
-    /// to its holder for two seconds.
+    /// The tasks whose handlers are alive in this worker: at most 10 000. If this field is sent, a task with an open
+    /// call is reserved for the worker that holds it for two seconds.
     pub holding: Option<BTreeSet<TaskId>>,
 }
 
@@ -111,7 +111,7 @@ impl Default for LeaseRequest {
 /// The tasks that a worker has leased.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Leased {
-    /// The tasks; empty if none came in time.
+    /// The tasks; empty if none became available in time.
     pub tasks: Vec<LeasedTask>,
 }
 
@@ -143,13 +143,13 @@ pub struct TaskMessage {
 /// The response to a message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageResponse {
-    /// Whether it has no answer yet, and has to be sent again.
+    /// Whether the answer is not ready yet, in which case the message must be sent again.
     pub pending: bool,
     /// The line that a program would read, if any.
     pub answer: Option<Arc<Line>>,
 }
 
-/// A worker's sign of life.
+/// A heartbeat that extends a worker's leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Heartbeat {
@@ -162,46 +162,46 @@ pub struct Heartbeat {
 pub struct LostLeases {
     /// The tokens whose leases have ended.
     pub lost: Vec<String>,
-    /// Those among them whose tasks are expected to continue, so that their handlers may wait for the next lease.
+    /// The lost tokens whose tasks are expected to continue, so that their handlers may wait for the next lease.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub suspended: Vec<String>,
 }
 
 impl LostLeases {
-    /// Adds a token.
+    /// Adds the token of a lost lease.
     pub fn add(&mut self, token: String, is_suspended: bool) {
         self.suspended.extend(is_suspended.then(|| token.clone()));
         self.lost.push(token);
     }
 }
 
-/// The reply to a model call. The call is made even if this is dropped.
+/// The future reply to a model call. Dropping it does not cancel the call.
 pub type PendingReply = BoxFuture<'static, Result<Reply, UserError>>;
 
 /// A model call that belongs to no task.
 #[derive(Debug, Clone)]
 pub struct PlainCall {
-    /// Its model, which may omit the provider.
+    /// The model's name, which may omit the provider.
     pub model: String,
-    /// Its latest prompt.
+    /// The latest prompt in the request.
     pub prompt: String,
     /// The request.
     pub question: Question,
-    /// Its idempotency key, with the digest of its body.
+    /// The idempotency key, with the digest of the request body.
     pub key: Option<(String, Digest)>,
     /// The client's span.
     pub trace: Option<TraceParent>,
 }
 
-/// The gateway as one caller may use it.
+/// The gateway, bound to one caller.
 pub trait Gateway: Send + Sync {
     /// Stores a bundle with one role that workers run.
     fn declare(&self, role: RoleDeclaration) -> BoxFuture<'_, Result<Declared, UserError>>;
 
-    /// Waits for tasks of the caller's tenant.
+    /// Waits for tasks of the caller's tenant, and leases them.
     fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<Leased, UserError>>;
 
-    /// Handles a message once, and waits a while for its answer.
+    /// Handles a message only once, even if it is resent, and waits a limited time for its answer.
     fn send(&self, message: TaskMessage) -> BoxFuture<'_, Result<MessageResponse, UserError>>;
 
     /// Extends leases.

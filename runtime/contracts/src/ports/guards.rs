@@ -9,7 +9,8 @@ pub type CallObserver = Box<dyn FnOnce(&ToolOutput) + Send>;
 
 /// Decides whether tool calls may run.
 pub trait Guards: Send + Sync {
-    /// Returns the ruling on a call, and an observer for the tool's own output if the guards track its health.
+    /// Decides whether a call may run. If the guards track the tool's health, also returns an observer for the tool's
+    /// own output.
     fn judge(self: Arc<Self>, context: &ToolContext, call: &ToolCall) -> (Ruling, Option<CallObserver>);
 }
 

@@ -1,8 +1,8 @@
-//! Who calls: what a caller may do, and the keys by which callers are known.
+//! Caller identity: roles, credentials and API keys.
 //!
-//! The tenant of a request comes from here and from nowhere else. Roles are ordered, and each request needs at least one
-//! of them: a table of single permissions was rejected, because it is read by no person and is wrong in silence.
-//! Approving is the one permission beside the roles, because those who submit jobs must not have it by rank.
+//! A request's tenant is determined only by its caller's identity. Roles are ordered, and each request requires a
+//! minimum role. A table of individual permissions is not used, because nobody reviews it and its mistakes are silent.
+//! Approving is the only permission outside the roles, because a role that can submit jobs must not imply it.
 
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -19,7 +19,7 @@ use crate::ports::clock::Timestamp;
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    // Roles are written by their names, so one may come before others that are older.
+    // Roles are serialized by name, so a new variant may be inserted before older ones.
     /// Reads only the daemon's metrics.
     Metrics,
     /// Reads jobs, artifacts and knowledge.
@@ -34,7 +34,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Every role, the least first.
+    /// All roles, least privileged first.
     pub const ALL: [Self; 5] = [
         Self::Metrics,
         Self::Viewer,
@@ -43,12 +43,13 @@ impl Role {
         Self::Admin,
     ];
 
-    /// Whether there are callers in this role for all tenants. Every other one is a role within a tenant.
+    /// Whether a caller with this role may have access to all tenants. The other roles are always limited to one
+    /// tenant.
     pub const fn may_be_for_all_tenants(self) -> bool {
         matches!(self, Self::Metrics | Self::Admin)
     }
 
-    /// The word of tables and of the command line.
+    /// Returns the name used in tables and on the command line.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Metrics => "metrics",
@@ -60,17 +61,17 @@ impl Role {
     }
 }
 
-/// On whose behalf something is read or done.
+/// The identity on whose behalf a request is made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
-    /// For people and for the record, such as `key k3Jx90aQ`, `user 1000` or `corp:8412 (alice@example.com)`. Compare
-    /// names by [`caller_id`].
+    /// The name for display and for the audit log, such as `key k3Jx90aQ`, `user 1000` or
+    /// `corp:8412 (alice@example.com)`. Compare names by [`caller_id`].
     pub name: String,
-    /// What it may do.
     pub role: Role,
-    /// The tenant whose jobs and knowledge there are for it; `None` for those of all.
+    /// The tenant whose jobs and knowledge the caller can access; `None` for all tenants.
     pub tenant: Option<TenantId>,
-    /// Whether it is the user whose process holds the data directory. It may name any path, for it can read it anyway.
+    /// Whether the caller is the user whose process holds the data directory. The owner may name any path, because it
+    /// can read that path anyway.
     pub is_owner: bool,
     /// Whether it was granted the permission `approver`; see [`Self::may_approve`].
     pub is_approver: bool,
@@ -80,7 +81,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The person who runs this process.
+    /// Returns the caller for the user who runs this process.
     pub fn owner() -> Self {
         Self {
             name: "owner".to_owned(),
@@ -92,12 +93,12 @@ impl Caller {
         }
     }
 
-    /// Whether it may answer requests for approval: an approver or an admin.
+    /// Whether the caller may approve or deny calls, which approvers and admins may.
     pub fn may_approve(&self) -> bool {
         self.is_approver || self.role == Role::Admin
     }
 
-    /// The same caller for one tenant; `None` where it belongs to another one.
+    /// Restricts the caller to `tenant`. Returns `None` if it belongs to a different tenant.
     pub fn of_tenant(self, tenant: TenantId) -> Option<Self> {
         self.sees(&tenant).then_some(Self {
             tenant: Some(tenant),
@@ -105,12 +106,12 @@ impl Caller {
         })
     }
 
-    /// Whether what belongs to a tenant is there for it.
+    /// Whether the caller can access this tenant's data.
     pub fn sees(&self, tenant: &TenantId) -> bool {
         self.tenant.as_ref().is_none_or(|own| own == tenant)
     }
 
-    /// The tenant in whose name it acts where it names none.
+    /// Returns the tenant that the caller acts for if a request names none.
     pub fn acting_tenant(&self) -> TenantId {
         self.tenant.clone().unwrap_or_default()
     }
@@ -122,7 +123,7 @@ pub fn caller_id(name: &str) -> &str {
     name.split_once(" (").map_or(name, |(id, _)| id)
 }
 
-/// By what a caller is known.
+/// A credential that identifies a caller.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credential {
     /// The text of an API key, or a token of an identity provider.
@@ -134,15 +135,17 @@ pub enum Credential {
         /// The access token with which the provider's `userinfo` is read.
         access: String,
     },
-    /// The user of the process at the other end of a socket on this machine.
+    /// The user ID of the process at the other end of a local socket.
     User(u32),
 }
 
-/// Tells callers apart.
+/// Authenticates callers.
 pub trait Identities: Send + Sync {
-    /// Whom a credential belongs to. [`codes::CALLER_UNKNOWN`](crate::codes::CALLER_UNKNOWN) for one that does not hold:
-    /// the answer does not say whether it is unknown, revoked or over. [`codes::SERVER_BUSY`](crate::codes::SERVER_BUSY)
-    /// where that cannot be found out at the moment.
+    /// Returns the caller that a credential belongs to.
+    ///
+    /// Fails with [`codes::CALLER_UNKNOWN`](crate::codes::CALLER_UNKNOWN) if the credential is invalid; the error must
+    /// not reveal whether it is unknown, revoked or expired. Fails with
+    /// [`codes::SERVER_BUSY`](crate::codes::SERVER_BUSY) if the credential cannot be checked at the moment.
     fn identify(&self, credential: Credential) -> BoxFuture<'_, Result<Caller, UserError>>;
 }
 
@@ -205,15 +208,16 @@ pub struct NewKey {
     pub row: KeyRow,
 }
 
-/// Makes, lists and revokes the keys of a caller's tenant, or of all tenants.
+/// Creates, lists and revokes the API keys of the caller's tenant, or of all tenants.
 pub trait KeyControl: Send + Sync {
-    /// Makes a key; answers when it is durable. No key gets a role above that of its maker, or another tenant.
+    /// Creates a key, and returns once it is durable. The key must not get a higher role than its creator, or a tenant
+    /// that its creator cannot access.
     fn create(&self, request: KeyRequest) -> BoxFuture<'_, Result<NewKey, UserError>>;
 
-    /// Every key that holds, the newest first.
+    /// Lists all valid keys, newest first.
     fn list(&self) -> BoxFuture<'_, Result<Vec<KeyRow>, UserError>>;
 
-    /// Ends a key; answers when no request with it is accepted any more. What it has begun to listen to ends soon after.
-    /// A key of another tenant is [`codes::KEY_NOT_FOUND`](crate::codes::KEY_NOT_FOUND) like one that never was.
+    /// Revokes a key, and returns once no new request with it is accepted. Its open streams end soon after. Another
+    /// tenant's key fails with [`codes::KEY_NOT_FOUND`](crate::codes::KEY_NOT_FOUND), like a nonexistent one.
     fn revoke(&self, id: String) -> BoxFuture<'_, Result<(), UserError>>;
 }

@@ -10,7 +10,7 @@ use crate::knowledge::report::Reach;
 use crate::ports::clock::Timestamp;
 use crate::ports::store::DailySpending;
 
-/// The reports for one caller.
+/// The daemon-only reports, bound to one caller.
 pub trait Inspection: Send + Sync {
     /// Returns the leases, workers, providers, triggers and webhooks that the caller may see.
     fn activity(&self) -> BoxFuture<'_, Result<Activity, UserError>>;
@@ -21,7 +21,7 @@ pub trait Inspection: Send + Sync {
     /// Returns the impact that revoking a signal would have. Changes nothing.
     fn reach(&self, signal: SignalId) -> BoxFuture<'_, Result<Reach, UserError>>;
 
-    /// Returns what the caller's stored jobs have spent on this many days, up to today.
+    /// Returns the spending of the caller's stored jobs over the given number of days, up to today.
     fn spending(&self, _days: u16) -> BoxFuture<'_, Result<Spending, UserError>> {
         Box::pin(async {
             Err(UserError::new(

@@ -1,4 +1,4 @@
-//! The knowledge as a port: what agents of a job ask of it, what they leave there, and where its facts are kept.
+//! Ports of the knowledge base: recalling signals, reporting runs, embedding texts, and storing facts.
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -14,20 +14,21 @@ use crate::ports::clock::Timestamp;
 use crate::ports::cluster::Stored;
 use crate::ports::store::Scrub;
 
-/// What agents and leads need of the knowledge.
+/// The interface through which agents and leads use the knowledge base.
 pub trait Knowledge: Send + Sync {
-    /// Holds the knowledge for a job as it is now, and answers when that is durable. A job for which it is held already
-    /// is answered with what is held.
+    /// Pins a snapshot of the current knowledge for a job, and returns it once it is durable. If the job already has a
+    /// snapshot, returns that one.
     fn cut(&self, job_id: JobId) -> BoxFuture<'_, Result<Cut, KnowledgeError>>;
 
-    /// Lets go of what is held for a job that has ended. What cannot be told is let go of later by itself.
+    /// Releases the snapshot of a job that has ended. This is best effort: a snapshot that is not released expires
+    /// later.
     fn release(&self, job_id: JobId);
 
-    /// Chooses what a run is shown. The receipt is kept before it is answered.
+    /// Selects the signals to show to a run. The receipt must be stored before it is returned.
     fn recall(&self, ask: RecallRequest) -> BoxFuture<'_, Result<Receipt, KnowledgeError>>;
 
-    /// Takes in how a run ended. Answers when the facts are durable; a second conclusion of one receipt changes
-    /// nothing.
+    /// Records the result of a run, and returns once the resulting facts are durable. A second report for the same
+    /// receipt has no effect.
     fn conclude(&self, conclusion: RunReport) -> BoxFuture<'_, Result<(), KnowledgeError>>;
 
     /// Returns whether a person's verdict has rejected a task's result, which must then not be reused.
@@ -35,7 +36,8 @@ pub trait Knowledge: Send + Sync {
         Box::pin(std::future::ready(false))
     }
 
-    /// Returns the right answer in a person's verdict on a task, followed by its comment in parentheses if it has one.
+    /// Returns the right answer from a person's verdict on a task, followed by the verdict's comment in parentheses if
+    /// it has one.
     fn correction(&self, _tenant: &TenantId, _task_id: TaskId) -> BoxFuture<'_, Option<String>> {
         Box::pin(std::future::ready(None))
     }
@@ -50,18 +52,19 @@ pub trait Knowledge: Send + Sync {
         Box::pin(std::future::ready(false))
     }
 
-    /// Adds a checked task to the statistics on cost. It may be lost.
+    /// Adds a checked task to the cost statistics. This is best effort: the update may be lost.
     fn count_cost(&self, _receipt: &Receipt, _cost: WorkCost) {}
 }
 
-/// Turns texts into directions of meaning, so that a signal is found that says the same in other words.
+/// Computes text embeddings, so that a signal can be found by meaning as well as by keywords.
 pub trait Embedder: Send + Sync {
-    /// One vector per text, in order, all of one length. The texts go to the provider that the node's configuration
-    /// names and to no other, and an error never repeats them. [`KnowledgeError::Busy`] and [`KnowledgeError::Away`]
-    /// may pass.
+    /// Returns one vector per text, in order and all of the same length.
+    ///
+    /// The texts must be sent only to the provider that the node's configuration names, and an error must never include
+    /// them. [`KnowledgeError::Busy`] and [`KnowledgeError::Away`] indicate transient failures.
     fn embed(&self, texts: Vec<String>) -> BoxFuture<'_, Result<Vec<Vec<i8>>, KnowledgeError>>;
 
-    /// Embeds the texts of one tenant, which pays for them.
+    /// Like [`Self::embed`], but charges the cost to a tenant.
     fn embed_for(
         &self,
         _tenant: &TenantId,
@@ -70,83 +73,86 @@ pub trait Embedder: Send + Sync {
         self.embed(texts)
     }
 
-    /// What makes them: directions of two makers cannot be compared, and those of one maker can be kept.
+    /// Returns an identifier of the embedding model. Vectors with different identifiers cannot be compared, and vectors
+    /// with the same one can be stored and reused.
     fn maker(&self) -> String;
 
-    /// Returns whether the model runs in this process, and is fast enough for a start to wait for it.
+    /// Returns whether the model runs in this process, and is fast enough for startup to wait for it.
     fn is_in_process(&self) -> bool {
         false
     }
 }
 
-/// One row of facts: a key that sorts, and a value that only the knowledge itself understands.
+/// A stored fact: a sortable key, and a value that is opaque to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FactRow {
-    /// The key.
     pub key: Vec<u8>,
     /// The value; `None` removes the row.
     pub value: Option<Vec<u8>>,
 }
 
-/// What becomes durable together.
+/// Changes to a [`KnowledgeStore`] that are committed atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KnowledgeBatch {
-    /// Facts that are new, changed or gone.
+    /// Facts that were added, changed or removed.
     pub facts: Vec<FactRow>,
     /// Receipts that were issued, encoded.
     pub issued: Vec<ReceiptRow>,
-    /// Receipts that were concluded.
+    /// The IDs of receipts whose runs have ended, each with its encoded conclusion.
     pub concluded: Vec<(ReceiptId, Vec<u8>)>,
-    /// Conclusions that replace earlier ones, including those of this batch; missing receipts are ignored.
+    /// Conclusions that replace earlier ones, even ones in this batch. Missing receipts are ignored.
     pub revised: Vec<(ReceiptId, Vec<u8>)>,
     /// Receipts to delete; missing ones are ignored.
     pub forgotten: Vec<ReceiptId>,
-    /// Receipts that replace stored ones, whose conclusions stay; missing ones are ignored.
+    /// Receipts that replace stored ones, leaving their conclusions unchanged. Missing ones are ignored.
     pub replaced: Vec<ReceiptRow>,
-    /// How to clear the store's files of removed data afterwards. If that fails, the rest of the batch may be durable.
+    /// If set, deleted data is then purged from the store's files. If that fails, the rest of the batch may still be
+    /// durable.
     pub scrub: Option<Scrub>,
 }
 
-/// One receipt as it is kept.
+/// A stored receipt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptRow {
-    /// Its id.
     pub receipt_id: ReceiptId,
-    /// When it was issued.
+    /// The time of issue.
     pub at: Timestamp,
-    /// The receipt, encoded. In a list it is empty if the row is damaged, so that one row does not hide the others.
+    /// The encoded receipt. In a listing it is empty if the row is corrupt, so that one row does not hide the others.
     pub receipt: Vec<u8>,
-    /// Its outcome, encoded; `None` while the run goes on.
+    /// The encoded outcome; `None` while the run is in progress.
     pub conclusion: Option<Vec<u8>>,
 }
 
-/// Where facts and receipts are kept. Everything acknowledged survives the death of the process.
+/// Durable storage for facts and receipts. An acknowledged write must survive a crash of the process.
 pub trait KnowledgeStore: Send + Sync {
-    /// Every fact, in order of keys.
+    /// Returns all facts, in key order.
     fn load_facts(&self) -> BoxFuture<'_, Result<Vec<FactRow>, KnowledgeError>>;
 
-    /// One receipt.
+    /// Returns the receipt with this ID, if it exists.
     fn receipt(&self, receipt_id: ReceiptId) -> BoxFuture<'_, Result<Option<ReceiptRow>, KnowledgeError>>;
 
-    /// Receipts issued from a time on, oldest first, at most `rows_max`.
+    /// Returns up to `rows_max` receipts issued at or after `from`, oldest first.
     fn receipts_since(
         &self,
         from: Timestamp,
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>>;
 
-    /// Receipts of jobs issued from a time on whose runs have not ended as far as is known, newest first, at most `rows_max`.
+    /// Returns up to `rows_max` receipts of jobs that were issued at or after `from` and have no conclusion yet, newest
+    /// first.
     fn open_receipts(
         &self,
         from: Timestamp,
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>>;
 
-    /// Makes a batch durable, whole or not at all. Batches become durable in the order in which they are given.
+    /// Commits a batch atomically and durably. Batches must become durable in the order in which they are submitted.
     fn commit(&self, batch: KnowledgeBatch) -> BoxFuture<'_, Result<(), KnowledgeError>>;
 
-    /// Writes what is queued and gives everything free; a second call does nothing more. Blocks: in an actor, call it on the
-    /// blocking pool. Answers the failure that stopped it, if one did.
+    /// Flushes queued writes and releases all resources. Further calls have no effect. Returns the error that stopped
+    /// the store, if any.
+    ///
+    /// This blocks, so an actor must call it on the blocking pool.
     fn close(&self) -> Result<(), KnowledgeError>;
 }
 
@@ -163,7 +169,7 @@ pub struct ArchivedFact {
     pub proof: Option<Vec<u8>>,
 }
 
-/// Changes of a [`FactArchive`] that are stored together or not at all.
+/// Changes to a [`FactArchive`] that are committed atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ArchiveBatch {
     /// A random number that distinguishes a resent batch from another one with the same outcomes.
@@ -176,72 +182,74 @@ pub struct ArchiveBatch {
     pub is_announced: bool,
     /// Receipts issued to external agents, so that any node can count them.
     pub receipts: Vec<(JobId, ReceiptRow)>,
-    /// Such receipts to delete.
+    /// External agents' receipts to delete.
     pub forgotten: Vec<ReceiptId>,
-    /// With `receipts`, those issued before this time are deleted as well, whichever node issued them.
+    /// If the batch has `receipts`, archived receipts issued before this time are deleted as well, whichever node
+    /// issued them.
     pub expired_before: Timestamp,
 }
 
-/// The facts of all nodes of a cluster, and the runs whose outcomes they count.
+/// Shared storage for the facts of all nodes of a cluster, and for the runs whose outcomes they count.
 pub trait FactArchive: Send + Sync {
-    /// Returns from one snapshot the facts that changed since a cursor, and the next cursor. 0 selects all facts. A fact may be
-    /// returned again.
+    /// Returns the facts that have changed since `cursor`, and the next cursor, from one snapshot. Cursor 0 selects all
+    /// facts. A fact may be returned more than once.
     fn read(&self, cursor: u64) -> Stored<'_, (Vec<ArchivedFact>, u64)>;
 
-    /// Stores a batch, but never an older version over a newer one. Stores nothing and returns false if another batch has counted
-    /// one of its outcomes.
+    /// Stores a batch, never overwriting a newer version with an older one. Stores nothing and returns `false` if
+    /// another batch has already counted one of its outcomes.
     fn write(&self, batch: ArchiveBatch) -> Stored<'_, bool>;
 
     /// Returns a receipt of an external agent, without its conclusion.
     fn receipt(&self, receipt_id: ReceiptId) -> Stored<'_, Option<ReceiptRow>>;
 
-    /// Returns the next such receipts in the order of their IDs; none only at the end.
+    /// Returns the next page of external agents' receipts after `last`, in ID order. Only the page after the last
+    /// receipt may be empty.
     fn receipts_after(&self, last: Option<ReceiptId>) -> Stored<'_, Vec<ReceiptRow>>;
 
     /// Returns whether the outcome of a run is counted.
     fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> Stored<'_, bool>;
 }
 
-/// Failed to ask or to tell the knowledge.
+/// An error from the knowledge service or its store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KnowledgeError {
-    /// Too much is waiting.
+    /// Too many requests are queued.
     #[error("the knowledge service is busy")]
     Busy,
-    /// Its actor is away; it comes back by itself.
+    /// The knowledge actor is unavailable. It restarts automatically.
     #[error("the knowledge service is unavailable")]
     Away,
-    /// What was held for a job is not there any more.
+    /// The job's snapshot no longer exists.
     #[error("the job's knowledge snapshot is no longer available")]
     CutGone,
-    /// Its files cannot be read or written.
+    /// The store cannot be read or written.
     #[error("cannot read or write the knowledge store: {detail}")]
     NotKept {
-        /// What the disk or the database said.
+        /// The error from the disk or the database.
         detail: String,
     },
-    /// What is kept does not decode.
+    /// Stored data cannot be decoded.
     #[error("the knowledge store is corrupt: {detail}")]
     Damaged {
-        /// Where and what.
+        /// The location and nature of the corruption.
         detail: String,
     },
-    /// A newer version wrote it.
+    /// The data was written by a newer version of anthill.
     #[error("the knowledge was written by a newer version of anthill: {detail}")]
     TooNew {
-        /// The file or record, and how it differs from what this version reads.
+        /// The file or record, and how it differs from the format that this version reads.
         detail: String,
     },
-    /// A rule refuses it.
+    /// A rule rejected the request.
     #[error("rejected: {detail}")]
     Refused {
-        /// Which rule, and what would fit it.
+        /// The rule, and how to satisfy it.
         detail: String,
     },
 }
 
 impl KnowledgeError {
-    /// The stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static Code {
         match self {
             Self::Busy | Self::Away | Self::CutGone => &codes::KNOWLEDGE_AWAY,

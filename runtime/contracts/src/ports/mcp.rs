@@ -11,27 +11,27 @@ use crate::ports::program::Program;
 /// The prefix of the arguments that hold a person's answers to a server's questions. An agent cannot set them.
 pub const ANSWER_PREFIX: &str = "_answer_";
 
-/// The first words of the failure that tells a model that a server no longer has the state of its earlier calls.
+/// The prefix of the error that notifies a model that a server has lost the state of its earlier calls.
 pub const SESSION_LOST: &str = "session lost";
 
 /// The commands that download a package and run it. `anthill bundle install` does the download.
 pub const PACKAGE_RUNNERS: [&str; 2] = ["npx", "uvx"];
 
-/// An entry of `.mcp.json`. Its texts may contain `${NAME}` and `${NAME:-DEFAULT}`, which are expanded when it is started.
+/// An entry of `.mcp.json`. Its strings may contain `${NAME}` and `${NAME:-DEFAULT}`, which are expanded when the
+/// server is started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct McpServer {
     /// Its name in the file.
     pub name: String,
-    /// How it is reached.
     pub transport: McpTransport,
     /// Maximum duration of a call, in seconds.
     pub seconds_max: u32,
     /// Maximum time without a result or a report of progress, in seconds.
     pub silence_seconds_max: u32,
-    /// Whether a write that the server answers with an error is known to have changed nothing.
+    /// Whether a write for which the server returns an error is known to have changed nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub errors_have_no_effect: bool,
-    /// Whether no call depends on what the server remembers of earlier ones, so that a tenant's jobs can share a connection.
+    /// Whether the server keeps no state between calls, so that a tenant's jobs can share a connection.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stateless: bool,
     /// Its OAuth client, if the defaults do not suffice.
@@ -39,7 +39,7 @@ pub struct McpServer {
     pub oauth: Option<Box<McpOAuth>>,
 }
 
-/// The `oauth` key of a server. The names are those of coding assistants.
+/// The `oauth` key of a server. Its field names match the ones that coding assistants use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct McpOAuth {
@@ -47,17 +47,17 @@ pub struct McpOAuth {
     pub client_id: Option<String>,
     /// That client's secret.
     pub client_secret: Option<String>,
-    /// Whether the client gets tokens for itself, so that nobody logs in.
+    /// Whether the client uses the client credentials grant, which needs no user login.
     pub client_credentials: bool,
-    /// The scopes to ask for, separated by spaces, instead of those that the server names.
+    /// The scopes to request, separated by spaces, instead of the ones that the server names.
     pub scopes: Option<String>,
-    /// The port on `localhost` to which a login returns.
+    /// The port on `localhost` to which a login redirects.
     pub callback_port: Option<u16>,
     /// The only authorization server that is accepted.
     pub issuer: Option<String>,
 }
 
-/// How an MCP server is reached.
+/// The transport used to connect to an MCP server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum McpTransport {
@@ -78,7 +78,7 @@ pub enum McpTransport {
 }
 
 impl McpServer {
-    /// Returns the texts in which variables are expanded.
+    /// Returns the strings in which variables are expanded.
     pub fn templates(&self) -> impl Iterator<Item = &String> {
         let (first, named) = match &self.transport {
             McpTransport::Stdio { program, env } => (program.argv.as_slice(), env),
@@ -95,7 +95,6 @@ impl McpServer {
 /// A tool of an MCP server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct McpCall {
-    /// The server.
     pub server: Arc<McpServer>,
     /// The tool's name on the server.
     pub tool: String,
@@ -104,11 +103,10 @@ pub struct McpCall {
 /// A tool as its server lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedTool {
-    /// Its description.
     pub description: String,
     /// JSON Schema of its arguments.
     pub arguments: Arc<Value>,
-    /// Whether the server claims that it only reads.
+    /// Whether the server claims that the tool is read-only.
     pub is_read_only: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Asking a model: requests, replies, what they cost, and the [`Provider`] port.
+//! Model requests, replies and costs, and the [`Provider`] port.
 //!
-//! Every request carries, beside its prompt, the same as data, so that a provider which is no language model can work on
-//! it. A provider that is one reads the prompt and never looks at the data.
+//! Every request carries the content of its prompt as structured data as well, so that a provider that is not a
+//! language model can handle it. A language model provider reads only the prompt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,40 +35,41 @@ pub use raw::{Delivery, RawReply, RawRequest, Relayed, Resolved};
 pub use settings::{Effort, ModelSettings, Temperature, ToolChoice};
 pub use warning::ModelWarning;
 
-/// The lowest output limit that a tight budget lowers a request to, in tokens.
+/// The lowest output limit, in tokens, to which a tight budget can reduce a request.
 pub const ANSWER_TOKENS_FLOOR: u32 = 2_000;
 
-/// One request to a model. What a step's record keeps of it is [`crate::job::request`].
+/// A request to a model. See [`crate::job::request`] for the form in which a step records it.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ModelRequest {
-    /// Who is asked.
+    /// The model to call.
     pub model: ModelName,
-    /// Standing instructions; the stable prefix of the prompt.
+    /// The system instructions, which are the stable prefix of the prompt.
     pub system: String,
     /// The turns so far, oldest first.
     pub messages: Vec<Message>,
     /// Tools that the model may call.
     pub tools: Vec<ToolSpec>,
-    /// The JSON Schema that the final answer must fit, with a name for it.
+    /// The named JSON Schema that the final answer must match.
     pub answer_schema: Option<AnswerSchema>,
-    /// Most tokens of the answer.
+    /// Maximum number of output tokens.
     pub answer_tokens_max: u32,
-    /// What the prompt says, as data: an object whose `kind` says what is asked; null where there is nothing but the prompt.
+    /// The prompt's content as structured data: an object whose `kind` identifies the type of request. Null if the
+    /// request has only a prompt.
     #[serde(default)]
     pub data: Value,
     /// Reasoning effort, temperature and tool choice.
     #[serde(default, skip_serializing_if = "ModelSettings::is_empty")]
     pub settings: ModelSettings,
-    /// The request of a client of the model endpoint, which takes the place of the prompt, the tools and the schema.
+    /// The request of a client of the model endpoint, which replaces the prompt, the tools and the schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raw: Option<Arc<RawRequest>>,
-    /// The request's relation to others. Never recorded.
+    /// Hints about how the request relates to others. Never recorded.
     #[serde(skip)]
     pub hints: RequestHints,
 }
 
 impl ModelRequest {
-    /// Returns the number of its messages, or of its client's items.
+    /// Returns the number of messages, or of items if this is a raw request.
     pub fn turns(&self) -> usize {
         self.raw
             .as_ref()
@@ -86,16 +87,16 @@ impl ModelRequest {
     }
 }
 
-/// Facts about a request that decide how it is sent, but not what it asks.
+/// Hints that affect how a request is sent, but not its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RequestHints {
     /// Whether later requests will probably extend this one, so that all of it is worth caching.
     pub continues: bool,
     /// Set if other requests share the tools, the system prompt and this many bytes at the start of the messages' texts.
     pub shared_bytes: Option<usize>,
-    /// Number of messages of earlier conversations that the first message recounts.
+    /// The number of messages from earlier conversations that the first message summarizes.
     pub folded_messages: usize,
-    /// Whether to send the schema beside tools even to a server that may not support both at once.
+    /// Whether to send the schema together with tools, even to a server that may not support both at once.
     pub schema_with_tools: bool,
     /// Whether it asks for a summary of the conversation.
     pub is_summary: bool,
@@ -133,7 +134,6 @@ pub enum ImageType {
 pub struct AnswerSchema {
     /// Its name, such as `report`.
     pub name: String,
-    /// The schema.
     pub schema: Arc<Value>,
 }
 
@@ -141,21 +141,20 @@ pub struct AnswerSchema {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "from")]
 pub enum Message {
-    /// From the runtime or a person.
+    /// A message from the runtime or a person.
     User {
-        /// The text.
         text: String,
         /// Images that follow the text.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         images: Vec<Image>,
     },
-    /// From the model.
+    /// A message from the model.
     Assistant {
-        /// The text; may be empty beside tool calls.
+        /// The text, which may be empty if there are tool calls.
         text: String,
-        /// Tools that it asked for.
+        /// The tool calls that the model requested.
         tool_calls: Vec<ToolCall>,
-        /// What its provider wants back with it.
+        /// Opaque state that must be sent back to the provider with this message.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         state: Option<ProviderState>,
     },
@@ -165,13 +164,13 @@ pub enum Message {
         call: String,
         /// The tool's name.
         tool: String,
-        /// What the model is shown.
+        /// The result, as shown to the model.
         text: String,
     },
 }
 
 impl Message {
-    /// A user message without images.
+    /// Creates a user message without images.
     pub fn user(text: impl Into<String>) -> Self {
         Self::User {
             text: text.into(),
@@ -179,7 +178,6 @@ impl Message {
         }
     }
 
-    /// Returns its text.
     pub fn text(&self) -> &str {
         match self {
             Self::User { text, .. } | Self::Assistant { text, .. } | Self::Tool { text, .. } => text,
@@ -187,22 +185,22 @@ impl Message {
     }
 }
 
-/// What a provider wants back with its own answer when the conversation goes on, such as the thoughts that led to a tool
-/// call or a signature of them. Nothing else reads it, and no other provider is sent it.
+/// Opaque state that a provider needs back with its own reply when the conversation continues, such as the reasoning
+/// that led to a tool call, or a signature of it. Nothing else reads it, and it is never sent to another provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderState {
     /// The provider, by its name in the configuration.
     pub provider: String,
-    /// The matter, in a form of its protocol.
+    /// The state, in the format of the provider's protocol.
     pub value: Value,
 }
 
-/// The schema of actions that say how a job is cut into tasks where its spec leaves that open. Their arguments name
-/// a plan of the bundle: `{"shape":"NAME"}`.
+/// The schema of actions that choose how a job is split into tasks, if its spec does not. Their arguments name a plan
+/// of the bundle: `{"shape":"NAME"}`.
 pub const PLAN_SHAPE_SCHEMA: &str = "plan_shape";
 
-/// The schema of actions that say which model a worker asks. Their arguments are `{"model":"PROVIDER/NAME"}`. The runtime
-/// makes them itself, of the models that a job's routing lists.
+/// The schema of actions that choose the model that a worker calls. Their arguments are `{"model":"PROVIDER/NAME"}`.
+/// The runtime generates them from the models that a job's routing lists.
 pub const MODEL_CHOICE_SCHEMA: &str = "model_choice";
 
 /// What an agent that reads and writes words may hand in beside its work: a further field of its answer. It is read
@@ -233,25 +231,24 @@ pub struct OpinionAnswer {
     pub reasons: Vec<String>,
 }
 
-/// What a model answered.
+/// A model's reply to a request.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ModelReply {
-    /// The text; may be empty beside tool calls.
+    /// The text, which may be empty if there are tool calls.
     pub text: String,
-    /// Tools that it asks for, in its order.
+    /// The tool calls that the model requested, in order.
     pub tool_calls: Vec<ToolCall>,
-    /// Why it stopped.
     pub stop: StopReason,
     /// Tokens counted by the provider.
     pub usage: Usage,
-    /// What it cost by the configured price, one step included.
+    /// The cost at the configured price, including one step.
     pub cost: Amount,
-    /// The model that the provider says has answered.
+    /// The model that responded, as reported by the provider.
     pub model: String,
-    /// Where the numbers of `usage` come from.
+    /// The source of the counts in `usage`.
     #[serde(default)]
     pub counted: Counted,
-    /// Bytes of reasoning that the provider sent apart from the text; they are no part of the answer.
+    /// Bytes of reasoning that the provider sent separately from the text. They are not part of the answer.
     #[serde(default)]
     pub thought_bytes: u64,
     /// The part of the output tokens that the provider reported as reasoning.
@@ -260,7 +257,7 @@ pub struct ModelReply {
     /// The provider's id of the response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response_id: Option<String>,
-    /// What the provider wants back with this answer.
+    /// Opaque state that must be sent back to the provider with this reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<ProviderState>,
     /// Breakdown of `cost`.
@@ -275,13 +272,13 @@ pub struct ModelReply {
     /// Problems that did not fail the call.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ModelWarning>,
-    /// The next action, if `stop` is [`StopReason::Failed`]. Never recorded: a resumed task always asks again.
+    /// The next action, if `stop` is [`StopReason::Failed`]. Never recorded: a resumed task always resends the request.
     #[serde(skip)]
     pub after_failure: Option<Box<AfterFailure>>,
     /// Whether it summarizes the conversation instead of continuing it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_summary: bool,
-    /// Its relation to the answer cache, if its job uses that.
+    /// The reply's status in the answer cache, if its job uses the cache.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<Box<CacheUse>>,
     /// The response for a client of the model endpoint.
@@ -289,31 +286,32 @@ pub struct ModelReply {
     pub raw: Option<Box<RawReply>>,
 }
 
-/// The relation of a reply to the answer cache.
+/// The status of a reply in the answer cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CacheUse {
-    /// It may be served again.
+    /// The reply may be served again from the cache.
     Stored {
         /// The hash of its request.
         key: Digest,
-        /// The time at which the model gave it.
+        /// The time at which the model produced the reply.
         at: Timestamp,
         /// The time at which it expires.
         until: Timestamp,
     },
-    /// It came from the cache.
+    /// The reply came from the cache.
     Served,
 }
 
 impl ModelReply {
-    /// Returns a hash of its text and its calls, which the answer cache preserves.
+    /// Returns a hash of the text and the tool calls, which stays the same if the reply is served from the answer
+    /// cache.
     pub fn content_digest(&self) -> Digest {
         let calls = serde_json::json!(self.tool_calls).to_string();
         Digest::of_parts([self.text.as_bytes(), calls.as_bytes()])
     }
 
-    /// Returns the error, if it is a failed try that ends its request.
+    /// Returns the error if this is a failed try that will not be retried.
     pub fn error(&self) -> Option<&ModelError> {
         match self.after_failure.as_deref()? {
             AfterFailure::Stop(error) => Some(error),
@@ -321,12 +319,12 @@ impl ModelReply {
         }
     }
 
-    /// Whether it is a refusal that goes to a client of the model endpoint, which may act on it.
+    /// Whether this is a provider's rejection that is relayed to a client of the model endpoint, which may act on it.
     pub fn is_refusal(&self) -> bool {
         self.raw.as_ref().is_some_and(|raw| raw.refusal.is_some())
     }
 
-    /// Returns the free step that records a provider's rejection of a prompt as too long.
+    /// Creates the zero-cost reply that records a provider's rejection of a prompt as too long.
     pub fn too_long(error: &ModelError) -> Self {
         Self {
             text: format!("{}: {error}", codes::PROMPT_TOO_LONG.id),
@@ -335,17 +333,17 @@ impl ModelReply {
         }
     }
 
-    /// Whether it is such a step.
+    /// Whether this reply records a prompt that was rejected as too long; see [`Self::too_long`].
     pub fn is_too_long(&self) -> bool {
         self.stop == StopReason::Context && self.text.starts_with(codes::PROMPT_TOO_LONG.id)
     }
 
-    /// Whether it is a failed try that its asker never saw, and that is therefore not replayed.
+    /// Whether this is a failed try that the requester never saw, and that is therefore not replayed.
     pub fn is_lost(&self) -> bool {
         self.stop == StopReason::Failed && !self.is_refusal()
     }
 
-    /// Whether it is a failed try whose request is to be sent again.
+    /// Whether this is a failed try whose request will be sent again.
     pub fn is_retried(&self) -> bool {
         matches!(
             self.after_failure.as_deref(),
@@ -354,8 +352,8 @@ impl ModelReply {
     }
 }
 
-/// The next action after a try that cost something and brought no answer. The try is recorded as a step, and another one needs
-/// a reservation of its own: that is what keeps retries within a budget.
+/// The next action after a try that incurred a cost but produced no answer. The try is recorded as a step, and each
+/// further try needs its own reservation, which keeps retries within the budget.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AfterFailure {
     /// Send the request again, and pass this back through [`RequestTurns::retry`].
@@ -366,7 +364,7 @@ pub enum AfterFailure {
     Stop(ModelError),
 }
 
-/// Progress of the tries of one request.
+/// The retry state of one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retry {
     /// Tries that were sent.
@@ -375,7 +373,7 @@ pub struct Retry {
     pub failed: u32,
     /// Tries that were charged.
     pub paid: u32,
-    /// Time used of the provider's timeout.
+    /// The part of the provider's timeout that has been used.
     pub elapsed: Duration,
     /// Delay before the next try.
     pub wait: Duration,
@@ -385,12 +383,12 @@ pub struct Retry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StopReason {
-    /// It was done.
+    /// The model finished its answer.
     #[default]
     End,
-    /// It wants tools to run.
+    /// The model requested tool calls.
     ToolCalls,
-    /// It hit `answer_tokens_max`.
+    /// The answer reached `answer_tokens_max`.
     Length,
     /// The model refused to answer.
     Refusal,
@@ -404,25 +402,24 @@ pub enum StopReason {
     Failed,
 }
 
-/// The tokens that a text of this many bytes is usually taken for: a quarter of them, rounded up. No tokenizer fits every
-/// provider, and this errs to the safe side on prose; what is charged is what the provider counts.
+/// Estimates the tokens in a text of this many bytes: a quarter of them, rounded up. No tokenizer fits every provider,
+/// and this estimate is conservative for prose. Charges use the provider's own count.
 pub const fn usual_tokens(bytes: usize) -> u64 {
     (bytes as u64).div_ceil(4)
 }
 
-/// What a program answers that stands in for a model.
+/// The reply of a program that simulates a model.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Draft {
-    /// The text; may be empty beside tool calls.
+    /// The text, which may be empty if there are tool calls.
     pub text: String,
-    /// Tools that it asks for.
+    /// The tool calls that the program requests.
     pub tool_calls: Vec<ToolCall>,
-    /// Why it stopped.
     pub stop: StopReason,
 }
 
-/// A program that stands in for a model: it answers from the request's data, and the same request in the same way. It may
-/// take its time.
+/// A program that simulates a model. It computes its reply from the request's data, and must be deterministic. It may
+/// be slow.
 pub type Answerer = Arc<dyn Fn(&ModelRequest) -> Draft + Send + Sync>;
 
 /// A fragment of a streaming response, for live views. Never recorded.
@@ -438,37 +435,40 @@ pub enum ModelDelta {
         /// Delay before the retry.
         wait: Duration,
     },
-    /// A part of the response for a client of the model endpoint. No live view gets it.
+    /// A part of the response for a client of the model endpoint. It is not sent to live views.
     #[serde(skip)]
     Relayed(Relayed),
 }
 
-/// Hears the pieces of an answer; must not block.
+/// Receives the fragments of a streaming response. It must not block.
 pub type DeltaSink = Arc<dyn Fn(ModelDelta) + Send + Sync>;
 
-/// What one request waits for because of others, so that tenants have their turns at a provider. A provider asks for both
-/// before each try, since it alone knows when one may go out: what waits for its model holds no place. With them it hears for
-/// which step of a job it works.
+/// Fair scheduling of one request, so that tenants share a provider. It also gives the provider the context of the job
+/// step that the request belongs to.
+///
+/// A provider must await [`Self::next`] and [`Self::place`] before each try, because only the provider knows when a try
+/// can be sent. A request must not hold a slot while it waits for its model to become available.
 pub trait RequestTurns: Send + Sync {
-    /// Returns the reply to record, if the request was dropped while its provider had it.
+    /// Returns the reply to record if the request was dropped while in flight at its provider.
     fn lost(&self) -> Option<Box<ModelReply>> {
         None
     }
 
-    /// Waits until the request is the next one of its node to go out to its model. The others wait until the answer is
+    /// Waits until this request is the node's next one for its model. Other requests wait until the returned permit is
     /// dropped.
     fn next(&self) -> BoxFuture<'_, RequestTurn>;
 
-    /// Waits until the provider has a place for it, which is held until the answer is dropped.
+    /// Waits for a free slot at the provider. The slot is held until the returned permit is dropped.
     fn place(&self) -> BoxFuture<'_, RequestTurn>;
 
-    /// Waits until it is on record that the request goes out: should its end never be known, all that it may cost counts as spent.
-    /// A provider that may cost something asks for this before each try, when nothing else keeps it waiting.
+    /// Waits until the journal records that the request is being sent. If its outcome is then never learned, its
+    /// worst-case cost counts as spent. A provider that may incur a cost must await this before each try, after all
+    /// other waits.
     fn on_record(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 
-    /// Returns the progress of the request's earlier tries.
+    /// Returns the retry state from the request's earlier tries.
     fn retry(&self) -> Retry {
         Retry::default()
     }
@@ -483,27 +483,29 @@ pub trait RequestTurns: Send + Sync {
         None
     }
 
-    /// The span of the step that the request is for, which a provider elsewhere is told; nothing where it is for none.
+    /// Returns the trace span of the request's step, to propagate to a remote provider, or `None` if the request
+    /// belongs to no step.
     fn span(&self) -> Option<TraceParent> {
         None
     }
 
-    /// Whether the request waits for a provider that gives no answer for as long as it has time. Otherwise a person may wait, and has
-    /// to hear soon of an address that is wrong.
+    /// Whether to keep waiting for an unresponsive provider until the request times out. If `false`, a person may be
+    /// waiting, so a wrong address must be reported quickly.
     fn are_patient(&self) -> bool {
         false
     }
 
-    /// Whether the request is for a row of a table, whose job can try other rows to tell a bad request from an outage.
+    /// Whether the request is for a table row. Its job can then try other rows to distinguish a bad request from an
+    /// outage.
     fn is_for_row(&self) -> bool {
         false
     }
 }
 
-/// A turn of a request. It is over when this value is dropped.
+/// A scheduling permit of a request, released on drop.
 pub type RequestTurn = Box<dyn Send + Sync>;
 
-/// The turns of a request whose node shares out nothing: they come at once.
+/// A [`RequestTurns`] that does no scheduling and grants every permit immediately.
 #[derive(Debug, Clone, Copy)]
 pub struct AtOnce;
 
@@ -517,16 +519,17 @@ impl RequestTurns for AtOnce {
     }
 }
 
-/// What answers requests.
+/// A backend that serves model requests.
 pub trait Provider: Send + Sync {
-    /// The most that this request can cost, one step included; reserved before it is asked.
-    /// `usd_micro` is `None` where the model's price is not known.
+    /// Returns the maximum cost of this request, including one step. That amount is reserved before the request is
+    /// sent. If the model's price is unknown, `usd_micro` is 0 and [`WorstCase::priced`] is `false`.
     fn worst_case(&self, request: &ModelRequest) -> WorstCase;
 
-    /// What a model of this provider costs; `None` where it is not written down.
+    /// Returns the price of one of this provider's models, if it is known.
     fn price(&self, model: &ModelName) -> Option<Price>;
 
-    /// Returns the API in which it sends requests to a model. Only a provider that has one gets a [`RawRequest`].
+    /// Returns the API that the provider uses for a model. A [`RawRequest`] is passed only to a provider that returns
+    /// one.
     fn api(&self, _model: &ModelName) -> Option<ModelApi> {
         None
     }
@@ -536,13 +539,15 @@ pub trait Provider: Send + Sync {
         None
     }
 
-    /// Returns why its configuration does not let a [`RawRequest`] be sent.
+    /// Returns the reason why the provider's configuration forbids sending this request's [`RawRequest`], if it does.
     fn objection(&self, _request: &ModelRequest) -> Option<String> {
         None
     }
 
-    /// Asks in turn, retries what is worth retrying, and answers within the provider's own time limit. Waiting for turns does
-    /// not count for that. A failed try that may be billed ends the call with a reply; see [`AfterFailure`].
+    /// Sends the request as `turns` permits, retries transient failures, and returns within the provider's own timeout.
+    /// Time spent waiting for permits does not count towards the timeout.
+    ///
+    /// A failed try that may be billed must end the call with a reply instead of an error; see [`AfterFailure`].
     fn complete(
         &self,
         request: Arc<ModelRequest>,
@@ -551,12 +556,12 @@ pub trait Provider: Send + Sync {
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>>;
 }
 
-/// The most that a request can cost.
+/// The maximum cost of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WorstCase {
-    /// The bound; `usd_micro` is 0 where the price is not known.
+    /// The upper bound; `usd_micro` is 0 if the price is unknown.
     pub amount: Amount,
-    /// The bound at the lowest acceptable output limit, if the limit may be lowered.
+    /// The upper bound at the lowest acceptable output limit, if the limit may be lowered.
     pub floor: Option<Amount>,
     /// Whether the model's price is known.
     pub priced: bool,
@@ -564,15 +569,16 @@ pub struct WorstCase {
 
 /// Finds the provider of a model.
 pub trait Models: Send + Sync {
-    /// The provider that serves this model.
+    /// Returns the provider that serves this model.
     fn provider(&self, model: &ModelName) -> Result<Arc<dyn Provider>, ModelError>;
 
-    /// Whether a model is hosted, although an agent has addressed a local server by this host and port.
+    /// Whether calling this model would disclose data that was meant to stay local: the agent addressed a local server
+    /// at this host and port, but the model is hosted.
     fn would_disclose(&self, _address: &str, _model: &ModelName) -> bool {
         false
     }
 
-    /// What keeps requests to a model waiting; nothing where they go out at once.
+    /// Returns the reason why requests to a model are delayed, or `None` if they are sent immediately.
     fn delay(&self, model: &ModelName) -> Option<ModelDelay> {
         let _ = model;
         None
@@ -585,11 +591,11 @@ pub trait Models: Send + Sync {
     }
 }
 
-/// What keeps requests to a model waiting.
+/// The reason why requests to a model are delayed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelDelay {
-    /// Since when its provider is out of order, and how that shows; `None` where the rate of the model is what they wait for.
+    /// The start and description of the provider's outage; `None` if requests are waiting for the model's rate limit.
     pub outage: Option<(Timestamp, String)>,
-    /// When the next one may go out, where that is known.
+    /// The time at which the next request may be sent, if known.
     pub until: Option<Timestamp>,
 }

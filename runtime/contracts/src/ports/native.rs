@@ -1,8 +1,8 @@
-//! Parts of a role that are written in Rust: traits, and the registry in which the composition root names them.
+//! Native parts of a role, written in Rust: their traits, and the registry in which the composition root names them.
 //!
-//! A role that is data alone needs none of them. Their methods may wait for the disk and take their time: agents call
-//! them on the blocking pool, and hand them everything else that they need. The same arguments give the same result, so
-//! that a resumed agent comes to what it came to before.
+//! A purely declarative role needs none of them. Agents call their methods on the blocking pool, so the methods may be
+//! slow and may block on disk I/O. Everything else that they need is passed as arguments. Implementations must be
+//! deterministic, so that a resumed agent reaches the same result as before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,72 +19,73 @@ use crate::job::plan::{Item, PlanNode};
 use crate::job::spec::JobSpec;
 use crate::ports::sources::Sources;
 
-/// A task as those see it who work on it.
+/// The inputs of a task, as seen by a native part.
 #[derive(Debug, Clone)]
 pub struct TaskView {
-    /// What was asked for.
+    /// The job's specification.
     pub spec: Arc<JobSpec>,
-    /// The task's node.
+    /// The task's plan node.
     pub node: Arc<PlanNode>,
-    /// What it works on, where its node maps over a list.
+    /// The task's item, if its node maps over a list.
     pub item: Option<Arc<Item>>,
-    /// What the tasks have made that it builds on, in their order.
+    /// The outputs of the tasks that this task depends on, in order.
     pub outputs: Vec<Blob>,
-    /// What was read of the job's documents; empty where the task has an item of its own.
+    /// The parts of the job's documents that were read; empty if the task has its own item.
     pub coverage: Arc<Coverage>,
-    /// For a role that proposes changes: the artifact that its work takes the place of.
+    /// For a role that proposes changes, the artifact that its work replaces.
     pub target: Option<Blob>,
 }
 
 impl TaskView {
-    /// The document that it works on.
+    /// Returns the document that the task works on, if any.
     pub fn document(&self) -> Option<&DocumentSlice> {
         self.item.as_ref()?.document.as_ref()
     }
 }
 
-/// What the first turn of a conversation is made of.
+/// The content from which the first turn of a conversation is built.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Material {
-    /// Further variables of the role's template.
+    /// Additional variables for the role's template.
     pub words: Map<String, Value>,
-    /// The same as data, for a model that reads no words. `kind` says what it is.
+    /// A structured form of the content, for a model that does not read text. Its `kind` field identifies the type of
+    /// content.
     pub data: Map<String, Value>,
-    /// Long matter in pieces, which may be left out where a prompt gets too long.
+    /// Long content, split into pieces that may be dropped if the prompt gets too long.
     pub pieces: Vec<Piece>,
-    /// The name of the list in `data` that takes what is left of the pieces.
+    /// The key of the list in `data` that receives the remaining pieces.
     pub list: &'static str,
-    /// Which pieces go first.
+    /// The order in which pieces are dropped.
     pub ranking: Ranking,
 }
 
-/// One piece of long matter.
+/// One piece of a prompt's long content.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Piece {
-    /// The words.
     pub text: String,
-    /// The heading under which it stands.
+    /// The heading under which the piece appears.
     pub heading: Option<String>,
-    /// The same as data; a field `text` in it follows the words where they are cut.
+    /// The piece as structured data. If the text is truncated, so is a `text` field in this value.
     pub data: Value,
 }
 
-/// Which pieces are left out first where a prompt gets too long.
+/// The order in which pieces are dropped if a prompt gets too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Ranking {
-    /// The last ones: a number must stay the number of its piece.
+    /// Drops the last pieces first, so that the others keep their numbers.
     #[default]
     Listed,
-    /// Those that share the fewest words with the question; the best one is cut before it goes too.
+    /// Drops the pieces that share the fewest words with the question first. The best piece is truncated before it is
+    /// dropped too.
     ByQuestion,
 }
 
-/// Why a native part cannot do its work, and no other answer can mend it.
+/// An error in a native part that a different answer from the model cannot fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NativeError {
-    /// This stands in the way.
+    /// A failure that prevents the work.
     Failure(AgentFailure),
-    /// These documents are not what they were when the job listed them.
+    /// These documents have changed since the job listed them.
     Changed(Vec<String>),
 }
 
@@ -94,12 +95,12 @@ impl From<AgentFailure> for NativeError {
     }
 }
 
-/// Why nothing was made of an answer.
+/// The reason why an answer could not be turned into an artifact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AnswerError {
-    /// The answer is at fault, and is asked for again with these words.
+    /// The answer is invalid. The model is asked again, and is shown these violations.
     Violations(Vec<Violation>),
-    /// Something else is.
+    /// The error is not the answer's fault.
     Hindered(NativeError),
 }
 
@@ -115,93 +116,96 @@ impl From<Vec<Violation>> for AnswerError {
     }
 }
 
-/// Prepares the work of a role's model, and makes the role's output of the answer.
+/// Prepares the prompt for a role's model, and builds the role's output from the answer.
 pub trait Composer: Send + Sync {
-    /// The variables that it adds to those that every template may name.
+    /// Returns the names of the template variables that this composer provides in addition to the standard ones.
     fn words(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Gathers what one task is about.
+    /// Gathers the inputs of one task, and returns the [`Composition`] that handles it.
     fn begin(&self, task: &TaskView, sources: &dyn Sources) -> Result<Box<dyn Composition>, NativeError>;
 
-    /// What a critic is asked about finished work; nothing where there is nothing to ask.
+    /// Returns the prompt content for a critic's review of the finished work in `body`, or `None` if there is nothing
+    /// to review.
     fn for_critic(&self, body: &[u8]) -> Option<Material>;
 
-    /// Which params of the job this work depends on: work for other params is not taken over.
+    /// Returns the job parameters that the work depends on; by default, all of them. Work that was done with different
+    /// values is not reused.
     fn wishes(&self, spec: &JobSpec) -> Value {
         spec.all_params().into()
     }
 
-    /// What a job has to show that stops before the task has ended, of what the task would have built on.
+    /// Builds a partial result from the task's inputs, for a job that stops before the task has ended. Returns `None`
+    /// if there is none.
     fn partial(&self, task: &TaskView, sources: &dyn Sources) -> Result<Option<Vec<u8>>, NativeError> {
         let _ = (task, sources);
         Ok(None)
     }
 }
 
-/// The work on one task.
+/// A [`Composer`]'s state for one task.
 pub trait Composition: Send + Sync {
-    /// What the model is asked.
+    /// Returns the content of the model's prompt.
     fn material(&self) -> Material;
 
-    /// Makes the body of the artifact of an answer that fits its contract.
+    /// Builds the artifact's content from an answer that satisfies its contract.
     fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError>;
 }
 
-/// An answer that fits its contract.
+/// A model's answer that satisfies its contract.
 #[derive(Debug)]
 pub struct Answered<'a> {
-    /// The answer.
     pub value: Value,
-    /// Paths of the documents of which tools have shown its agent something.
+    /// The paths of the documents from which tools have shown content to the agent.
     pub opened: &'a BTreeSet<String>,
 }
 
 /// Does the work of a role without a model.
 pub trait NativeRole: Send + Sync {
-    /// Makes the body of the artifact.
+    /// Runs the task, and returns the artifact's content.
     fn work(&self, task: &TaskView, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError>;
 }
 
 /// Finished work under review.
 #[derive(Debug, Clone)]
 pub struct WorkView {
-    /// What was asked for.
+    /// The job's specification.
     pub spec: Arc<JobSpec>,
-    /// The contract that it claims to fulfil.
+    /// The contract that the work claims to fulfil.
     pub contract: String,
-    /// The work.
+    /// The artifact's content.
     pub body: Blob,
-    /// The document that it is about, where that is one.
+    /// The document that the work is about, if it is about a single one.
     pub document: Option<DocumentSlice>,
-    /// What was read of the job's documents; empty where the work is about one.
+    /// The parts of the job's documents that were read; empty if the work is about a single document.
     pub coverage: Arc<Coverage>,
 }
 
-/// Says what a program can say of finished work.
+/// A check of finished work that is implemented in Rust.
 pub trait Check: Send + Sync {
-    /// Looks at the work. What is wrong with it is a verdict; that the check itself cannot do its work is none.
+    /// Validates the work. Report its problems in [`Verdict::violations`]. Return an error only if the check itself
+    /// could not run.
     fn check(&self, work: &WorkView, sources: &dyn Sources) -> Result<Verdict, NativeError>;
 }
 
-/// What a check has found.
+/// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Verdict {
-    /// What is wrong; empty means accepted.
+    /// The problems found; empty if the work is accepted.
     pub violations: Vec<Violation>,
-    /// How good it is, in thousandths; `None` where there was nothing to measure.
+    /// The score in thousandths; `None` if there was nothing to measure.
     pub score_milli: Option<u32>,
 }
 
 impl Verdict {
-    /// Whether nothing is wrong.
+    /// Whether the check found no violations.
     pub const fn accepted(&self) -> bool {
         self.violations.is_empty()
     }
 }
 
-/// The native parts of a program, each under the name by which bundles call it.
+/// A registry of native parts, keyed by the names that bundles use for them.
 #[derive(Clone, Default)]
 pub struct Natives {
     composers: BTreeMap<&'static str, Arc<dyn Composer>>,
@@ -210,28 +214,28 @@ pub struct Natives {
 }
 
 impl Natives {
-    /// The same with a composer.
+    /// Registers a composer under `name`.
     #[must_use]
     pub fn composer(mut self, name: &'static str, composer: impl Composer + 'static) -> Self {
         self.composers.insert(name, Arc::new(composer));
         self
     }
 
-    /// The same with a check.
+    /// Registers a check under `name`.
     #[must_use]
     pub fn check(mut self, name: &'static str, check: impl Check + 'static) -> Self {
         self.checks.insert(name, Arc::new(check));
         self
     }
 
-    /// The same with a role.
+    /// Registers a role under `name`.
     #[must_use]
     pub fn role(mut self, name: &'static str, role: impl NativeRole + 'static) -> Self {
         self.roles.insert(name, Arc::new(role));
         self
     }
 
-    /// The same with all of these; where a name is in both, theirs counts.
+    /// Adds all parts of `others`, which take precedence if a name is in both.
     #[must_use]
     pub fn with(mut self, others: &Self) -> Self {
         self.composers.extend(others.composers.clone());
@@ -240,22 +244,22 @@ impl Natives {
         self
     }
 
-    /// The composer with this name.
+    /// Returns the composer with this name.
     pub fn composer_named(&self, name: &str) -> Option<&Arc<dyn Composer>> {
         self.composers.get(name)
     }
 
-    /// The check with this name.
+    /// Returns the check with this name.
     pub fn check_named(&self, name: &str) -> Option<&Arc<dyn Check>> {
         self.checks.get(name)
     }
 
-    /// The role with this name.
+    /// Returns the role with this name.
     pub fn role_named(&self, name: &str) -> Option<&Arc<dyn NativeRole>> {
         self.roles.get(name)
     }
 
-    /// The names of all composers, checks and roles, for those who check bundles.
+    /// Returns the names of all composers, checks and roles, for validating bundles.
     pub fn names(&self) -> NativeNames {
         NativeNames {
             composers: self
@@ -275,13 +279,11 @@ impl fmt::Debug for Natives {
     }
 }
 
-/// The names of native parts.
+/// The names of the registered native parts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NativeNames {
-    /// Of composers, each with the variables that it adds to templates.
+    /// The composers, each with the template variables that it provides.
     pub composers: BTreeMap<&'static str, &'static [&'static str]>,
-    /// Of checks.
     pub checks: BTreeSet<&'static str>,
-    /// Of roles.
     pub roles: BTreeSet<&'static str>,
 }

@@ -1,7 +1,7 @@
-//! What operators do with a colony that runs for months: hold work back, see what tenants spend, keep house.
+//! Ports for operators: holds and degradation levels, tenant usage, and maintenance.
 //!
-//! As with the other [ports](super::colony), every value is made for one caller: what it names lies within the caller's
-//! tenant, or in all of them where the caller has none.
+//! Like the other [ports](super::colony), each service is bound to one caller. Names are resolved within the caller's
+//! tenant, or across all tenants if the caller has access to all.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,10 +18,11 @@ use crate::ports::clock::Timestamp;
 use crate::ports::erasure::{Erasure, ErasureReport, ErasureRequest};
 use crate::ports::identity::Caller;
 
-/// A part of the work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all`, `effects`, `draft` or `triggers`.
+/// A scope of work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all`, `effects`, `draft` or
+/// `triggers`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// All work there is for the caller.
+    /// All work that the caller can access.
     All,
     /// The jobs of a tenant.
     Tenant(TenantId),
@@ -37,7 +38,7 @@ pub enum Scope {
     Provider(String),
     /// Calls of all tools that write.
     Effects,
-    /// Draft mode: new jobs only record their writes, and other jobs wait before theirs.
+    /// Draft mode: new jobs only record their writes, and existing jobs wait before they write.
     Draft,
     /// Schedules and incoming webhooks.
     Triggers,
@@ -151,7 +152,7 @@ pub struct HoldRequest {
 }
 
 impl HoldRequest {
-    /// Longest reason.
+    /// Maximum length of the reason, in characters.
     pub const BECAUSE_CHARS_MAX: usize = 500;
 }
 
@@ -188,23 +189,29 @@ pub struct DegradeRequest {
     pub because: String,
 }
 
-/// Holds work back or slows it down, and lets it go on.
+/// Places and releases holds, and sets degradation levels.
 pub trait HoldControl: Send + Sync {
-    /// Everything that is held back for the caller's tenant, the oldest first.
+    /// Lists the holds that apply to the caller's tenant, oldest first.
     fn list(&self) -> BoxFuture<'_, Result<Vec<Hold>, UserError>>;
 
-    /// Holds work back. Answers when that is durable and nothing of it can begin any more; what is held back already is
-    /// answered as it stands, and is cut off now if the request says so.
+    /// Places a hold. Returns once it is durable and no work in its scope can start.
+    ///
+    /// If the hold already exists, it is returned unchanged, but work in flight is still aborted if the request sets
+    /// `cuts_off`.
     fn hold(&self, request: HoldRequest) -> BoxFuture<'_, Result<Hold, UserError>>;
 
-    /// Lets work go on, and with it the jobs that have paused over it; those too that have paused over a provider that fails.
-    /// [`codes::HOLD_NOT_FOUND`](crate::codes::HOLD_NOT_FOUND) where there is neither such a hold of the caller nor such a job.
+    /// Releases a hold and resumes the jobs that it paused. For a provider's scope, also resumes the jobs that paused
+    /// because the provider failed.
+    ///
+    /// Fails with [`codes::HOLD_NOT_FOUND`](crate::codes::HOLD_NOT_FOUND) if the caller has neither such a hold nor
+    /// such a job.
     fn lift(&self, scope: Scope) -> BoxFuture<'_, Result<(), UserError>>;
 
-    /// Everything that goes on with less for the caller's tenant, the oldest first.
+    /// Lists the degradation levels that apply to the caller's tenant, oldest first.
     fn degraded(&self) -> BoxFuture<'_, Result<Vec<Degradation>, UserError>>;
 
-    /// Lets work go on with less, or with all again. Answers when that is durable; tasks that have begun go on as they began.
+    /// Sets or clears a degradation level, and returns once the change is durable. Tasks that have already started keep
+    /// their level.
     fn degrade(&self, request: DegradeRequest) -> BoxFuture<'_, Result<Degradation, UserError>>;
 }
 
@@ -248,10 +255,10 @@ pub enum Period {
 }
 
 impl Period {
-    /// Every period, the shortest first.
+    /// All periods, shortest first.
     pub const ALL: [Self; 3] = [Self::Hour, Self::Day, Self::Month];
 
-    /// The word used in messages.
+    /// Returns the name used in messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Hour => "hour",
@@ -260,7 +267,7 @@ impl Period {
         }
     }
 
-    /// When the one began in which a moment lies.
+    /// Returns the start of the period that contains `at`.
     pub fn start(self, at: Timestamp) -> Timestamp {
         match self {
             Self::Hour => at.start_of_hour(),
@@ -269,7 +276,7 @@ impl Period {
         }
     }
 
-    /// When the one is over in which a moment lies.
+    /// Returns the exclusive end of the period that contains `at`.
     pub fn end(self, at: Timestamp) -> Timestamp {
         const HOUR_MS: u64 = 3_600_000;
         let longest = match self {
@@ -280,7 +287,7 @@ impl Period {
         self.start(Timestamp(self.start(at).0 + longest))
     }
 
-    /// What may be spent within it.
+    /// Returns this period's limits from `budget`.
     pub const fn limits(self, budget: &PeriodLimits) -> &Limits {
         match self {
             Self::Hour => &budget.hour,
@@ -318,10 +325,10 @@ pub struct TenantRow {
     /// Degradation level at which its tasks currently start.
     #[serde(default)]
     pub level: Level,
-    /// The part of `today` that was booked at its upper bound, because no provider counted it.
+    /// The part of `today` that was charged at its upper bound, because no provider reported its usage.
     #[serde(default)]
     pub unknown: Amount,
-    /// The part of `month` that was booked at its upper bound.
+    /// The part of `month` that was charged at its upper bound.
     #[serde(default)]
     pub month_unknown: Amount,
     /// Approximate disk usage of its jobs, in bytes.
@@ -332,10 +339,10 @@ pub struct TenantRow {
     pub bytes_max: Option<u64>,
 }
 
-/// Looks at tenants.
+/// Read access to the usage and limits of tenants.
 pub trait TenantReads: Send + Sync {
-    /// The tenants that the caller sees and that are configured, have spent something this month or have a job now, by
-    /// their names.
+    /// Lists, by name, the tenants visible to the caller that are configured, have spent something this month, or
+    /// currently have a job.
     fn tenants(&self) -> BoxFuture<'_, Result<Vec<TenantRow>, UserError>>;
 }
 
@@ -399,7 +406,8 @@ pub struct CollectionRequest {
 pub struct Collection {
     /// Jobs, with their journals.
     pub jobs: u64,
-    /// Of these, jobs removed before their retention ended because their tenants use too much disk space.
+    /// The subset of these jobs that is removed before the end of retention, because their tenants use too much disk
+    /// space.
     #[serde(default)]
     pub early: u64,
     /// Blobs that no other job references.
@@ -442,14 +450,14 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// Most characters of each text; the rest is cut off.
+    /// Maximum length of each text field, in characters. Longer text is truncated.
     pub const TEXT_CHARS_MAX: usize = 300;
-    /// The outcome of a change that is made together with its entry.
+    /// The outcome of a change that is committed together with its entry.
     pub const DONE: &'static str = "done";
-    /// The outcome of a change that is about to begin elsewhere.
+    /// The outcome of a change that is about to start elsewhere.
     pub const ASKED: &'static str = "asked";
 
-    /// What a caller does at this moment, within its tenant.
+    /// Creates an entry for a caller's action at the given time, in the caller's tenant.
     pub fn new((caller, at): (&Caller, Timestamp), command: &str, object: &str, outcome: &str) -> Self {
         let cut = |text: &str| text.chars().take(Self::TEXT_CHARS_MAX).collect();
         Self {
@@ -464,21 +472,22 @@ impl AuditEntry {
     }
 }
 
-/// Keeps a daemon in order.
+/// Maintenance operations on a daemon.
 pub trait Upkeep: Send + Sync {
-    /// How it is, by what was really done.
+    /// Returns the daemon's health, based on operations that it has actually performed.
     fn health(&self) -> BoxFuture<'_, Result<Health, UserError>>;
 
-    /// Reads the configuration anew. A file that is wrong changes nothing.
+    /// Reloads the configuration. An invalid file changes nothing.
     fn reload(&self) -> BoxFuture<'_, Result<Reloaded, UserError>>;
 
-    /// Removes what need not be kept any longer. An answer that names a round tells nothing else: ask for that round again.
+    /// Garbage-collects data that no longer needs to be retained. If the result names a round, it has no other content;
+    /// repeat the request with that round.
     fn collect(&self, request: CollectionRequest) -> BoxFuture<'_, Result<Collection, UserError>>;
 
-    /// Erases data, or reports what that would remove. A result that names a round must be requested again.
+    /// Erases data, or reports what would be erased. If the result names a round, repeat the request with that round.
     fn erase(&self, request: ErasureRequest) -> BoxFuture<'_, Result<Erasure, UserError>>;
 
-    /// The same, with the data that it cannot reach.
+    /// Like [`Self::erase`], but also reports the data that the erasure cannot reach.
     fn erase_with_report(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReport, UserError>> {
         Box::pin(async { self.erase(request).await.map(ErasureReport::from) })
     }
@@ -486,11 +495,11 @@ pub trait Upkeep: Send + Sync {
     /// Activates the newest format in a cluster, and returns its number.
     fn finalize(&self) -> BoxFuture<'_, Result<Finalized, UserError>>;
 
-    /// Keeps an ended job whatever its age, or lets go of it again.
+    /// Exempts an ended job from garbage collection regardless of its age, or removes the exemption.
     fn keep(&self, job_id: JobId, is_kept: bool) -> BoxFuture<'_, Result<(), UserError>>;
 
-    /// Who has changed what, the newest first: at most `rows_max` entries, with numbers below `before` where that is given. Callers
-    /// of one tenant are told what concerns it alone.
+    /// Returns up to `rows_max` audit log entries, newest first. If `before` is given, only entries with lower numbers
+    /// are returned. A caller that is limited to one tenant receives only that tenant's entries.
     fn audit(
         &self,
         before: Option<u64>,

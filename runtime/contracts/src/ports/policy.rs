@@ -1,4 +1,4 @@
-//! Policy as a port: rules outside the model that allow, deny or ask about each tool call.
+//! The policy port: rules, enforced outside the model, that allow, deny or require approval for each tool call.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,19 +27,20 @@ pub struct CallFacts<'a> {
     pub tool: &'a str,
     /// The tool's effect class.
     pub effect: EffectClass,
-    /// The arguments, which fit the contract of a tool that writes.
+    /// The arguments. For a tool that writes, they satisfy its contract.
     pub args: &'a Value,
     /// The job's cost so far.
     pub spent: Amount,
     /// Number of the job's other writes that took effect, may have, or were drafted.
     pub writes: u64,
-    /// Whether the task has read text that neither the submitter nor the bundle's author wrote.
+    /// Whether the task has read text that came from neither the submitter nor the bundle's author.
     pub is_untrusted: bool,
     /// Whether the job is a draft.
     pub is_draft: bool,
     /// Whether the call compensates another one.
     pub is_undo: bool,
-    /// Whether its program runs it, and says itself whether it needs approval.
+    /// Whether the call is a step that a program runs itself, and for which the program declares whether it needs
+    /// approval.
     pub is_routine: bool,
 }
 
@@ -53,7 +54,7 @@ impl CallFacts<'_> {
     }
 }
 
-/// A decision with its grounds.
+/// A policy decision with its reasons.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyRuling {
     /// The decision.
@@ -76,7 +77,7 @@ impl PolicyRuling {
     /// Default time until a request for approval expires: seven days.
     pub const EXPIRES: Millis = Millis(7 * 24 * 60 * 60 * 1000);
 
-    /// Returns a decision that no rule made.
+    /// Creates a decision that is not based on a rule.
     pub fn without_rule(decision: Decision, message: impl Into<String>) -> Self {
         Self {
             decision,
@@ -89,7 +90,7 @@ impl PolicyRuling {
         }
     }
 
-    /// Returns the default for an effect class: irreversible calls ask, and all others are allowed.
+    /// Returns the default for an effect class: irreversible calls need approval, and all others are allowed.
     pub fn default_for(effect: EffectClass) -> Self {
         match effect {
             EffectClass::Irreversible => Self::without_rule(Decision::Ask, "the call cannot be undone"),
@@ -100,13 +101,13 @@ impl PolicyRuling {
 
 /// The rules that apply to the jobs of one bundle: the operator's current ones, tightened by the bundle's.
 pub trait Rules: fmt::Debug + Send + Sync {
-    /// Decides a call, without I/O. A rule that fails to evaluate denies.
+    /// Decides whether a call may run. It must do no I/O, and must deny the call if a rule fails to evaluate.
     fn decide(&self, facts: &CallFacts<'_>) -> PolicyRuling;
 
     /// Whether any rule could apply to a call of this tool. If not, a call that only reads is not submitted for a decision.
     fn may_apply(&self, tool: &str) -> bool;
 
-    /// Whether a rule denies the call without looking at anything that the facts leave out.
+    /// Whether a rule denies the call based on partial facts alone. A rule that needs a missing fact does not count.
     fn forbids(&self, _facts: &CallFacts<'_>) -> bool {
         false
     }
@@ -114,7 +115,7 @@ pub trait Rules: fmt::Debug + Send + Sync {
     /// Whether the operator has put a tenant, or the whole process, in draft mode.
     fn is_draft(&self, tenant: &TenantId) -> bool;
 
-    /// Returns when the data was last restored from a backup.
+    /// Returns the time at which the data was last restored from a backup.
     fn restored_at(&self) -> Option<Timestamp> {
         None
     }
@@ -125,14 +126,14 @@ pub trait Rules: fmt::Debug + Send + Sync {
 
 /// The operator's policy, which may change at any time.
 pub trait Policy: Send + Sync {
-    /// Returns the rules for a bundle, or the reason why the bundle's own are invalid.
+    /// Returns the rules for a bundle, or an error message if the bundle's own rules are invalid.
     fn rules(&self, bundle: &Bundle) -> Result<Arc<dyn Rules>, String>;
 
     /// Whether the submitter of a job may approve its calls.
     fn allows_self_approval(&self) -> bool;
 }
 
-/// A policy without rules. It rejects bundles that bring their own, because it cannot evaluate them.
+/// A policy without rules. It rejects bundles that define their own, because it cannot evaluate them.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoRules;
 

@@ -1,7 +1,7 @@
-//! Programs that agents are made of: what is started, and the port that starts it.
+//! External programs that agents run: their specification, and the port that starts them.
 //!
-//! A program runs in a process of its own, with nothing of the runtime's environment but what it is given. Dropping a
-//! [`Process`] ends it with all that it has started.
+//! A program runs in its own process, and inherits none of the runtime's environment except the variables that it is
+//! given. Dropping a [`Process`] kills the program and all processes that it started.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -70,8 +70,8 @@ pub struct Permits {
     pub cpu_seconds: u32,
     /// Whether to refuse to run it on a machine that cannot enforce all of these limits.
     pub strict: bool,
-    /// Whether it may change the permissions, owners, timestamps and extended attributes of every file of its user. If false, it
-    /// can change the first three where it may write, and other such calls fail.
+    /// Whether it may change the permissions, owners, timestamps and extended attributes of every file that its user
+    /// owns. If false, it can change the first three only on files that it may write, and other such calls fail.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub attributes: bool,
 }
@@ -79,10 +79,11 @@ pub struct Permits {
 /// The entry of `may.network` that lets a program reach the model endpoint.
 pub const ENDPOINT_HOST: &str = "model-endpoint";
 
-/// Maximum size of a request to the model endpoint, which may hold images.
+/// Maximum size of a request to the model endpoint, which may contain images.
 pub const ENDPOINT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Answers a program's request to the model endpoint, given its path, its `anthropic-beta` and its body.
+/// Handles a program's request to the model endpoint. The arguments are the path, the `anthropic-beta` header and the
+/// body.
 pub type ModelEndpoint =
     Arc<dyn Fn(&str, String, &[u8]) -> BoxFuture<'static, EndpointResponse> + Send + Sync>;
 
@@ -134,7 +135,7 @@ impl Default for Network {
 }
 
 impl Permits {
-    /// Whether nothing was said of them.
+    /// Whether all permissions and limits have their default values.
     fn are_usual(&self) -> bool {
         *self == Self::default()
     }
@@ -168,10 +169,10 @@ pub enum Speech {
 }
 
 impl Program {
-    /// Longest run that can be asked for, in seconds.
+    /// Upper limit on `seconds_max`.
     pub const SECONDS_MAX: u32 = 86_400;
 
-    /// A program with its arguments and the usual limits.
+    /// Creates a program with the default limits.
     pub fn new(argv: Vec<String>) -> Self {
         Self {
             argv,
@@ -189,17 +190,17 @@ impl Program {
     }
 }
 
-/// The files of a bundle that its programs need, by their paths in its folder.
+/// The files of a bundle that its programs need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProgramFiles {
-    /// Their address.
+    /// The content address of the set of files.
     pub address: Digest,
-    /// What they hold.
+    /// The contents of the files, by path within the bundle's directory.
     pub files: BTreeMap<String, Blob>,
 }
 
 impl ProgramFiles {
-    /// These files, addressed by their paths and what they hold.
+    /// Creates a set of files, and computes its address from their paths and contents.
     pub fn new(files: BTreeMap<String, Blob>) -> Self {
         let digests: Vec<(&str, Digest)> = files
             .iter()
@@ -221,21 +222,23 @@ impl Default for ProgramFiles {
     }
 }
 
-/// What a program is told in its environment: the [task](TASK_VARIABLE), the goal and the name of what it works on.
+/// The environment variables that are passed to a program: the [task](TASK_VARIABLE), the goal and the name of its
+/// item.
 pub type Variables = Vec<(Cow<'static, str>, String)>;
 
-/// The variable that holds the id of the task, the same in every attempt.
+/// The environment variable with the task's ID, which is the same in every attempt.
 pub const TASK_VARIABLE: &str = "ANTHILL_TASK";
 
-/// The variable that holds the job's goal.
+/// The environment variable with the job's goal.
 pub const GOAL_VARIABLE: &str = "ANTHILL_GOAL";
 
-/// The variable that holds the name of the item that is worked on, such as the path of a document.
+/// The environment variable with the name of the task's item, such as the path of a document.
 pub const ITEM_VARIABLE: &str = "ANTHILL_ITEM";
 
 /// Starts programs.
 pub trait Programs: Send + Sync {
-    /// Starts one in the folder of its bundle, with these variables beside those that it asks for; blocks on the disk.
+    /// Starts a program in its bundle's directory, with `variables` in addition to the ones that the program requests.
+    /// Blocks on disk I/O.
     fn start(
         &self,
         program: &Program,
@@ -244,69 +247,74 @@ pub trait Programs: Send + Sync {
     ) -> Result<Box<dyn Process>, AgentFailure>;
 }
 
-/// A program that runs. Dropping it kills its whole process group.
+/// A running program. Dropping it must kill its whole process group.
 pub trait Process: Send {
-    /// Hands it this, closes its input where nothing follows, and waits for its next line. A program that was given
-    /// secrets and is told nothing more may be heard only at its end, because a secret can stand in several lines.
+    /// Writes the input to the program's stdin, closes stdin if this is the last input, and waits for the next line of
+    /// output.
+    ///
+    /// If the program was given secrets and its stdin is closed, its output may be withheld until it exits, because a
+    /// secret can span several lines.
     fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard>;
 
-    /// The end of what it has written to its error output so far.
+    /// Returns the tail of the program's stderr so far.
     fn complaint(&mut self) -> String;
 
-    /// Restarts the count of its output, so that a server is limited per request and not over its life.
+    /// Resets the count of output bytes, so that a server's output is limited per request and not over its lifetime.
     fn reset_output_count(&mut self) {}
 
-    /// Lets a line end without a line break, once the program has been silent for a second and this accepts it.
+    /// Treats output without a trailing newline as a complete line once the program has been silent for a second and
+    /// the given function accepts it.
     fn accept_unterminated(&mut self, _is_whole: fn(&[u8]) -> bool) {}
 
-    /// Serves its requests to the model endpoint, if its `may.network` lists that.
+    /// Serves the program's requests to the model endpoint, if its `may.network` lists the endpoint.
     fn serve_models(&mut self, _endpoint: ModelEndpoint) {}
 
-    /// Returns advice for a failure that the running program reported, if its confinement may be the cause.
+    /// Returns advice for a failure that the running program reported, if the sandbox may be the cause.
     fn hint(&self, _failure: &str) -> Option<String> {
         None
     }
 }
 
-/// What a program is told.
+/// Input for a program.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Told {
-    /// Bytes for its input; may be empty.
+    /// The bytes to write to stdin; may be empty.
     pub bytes: Vec<u8>,
-    /// Whether nothing follows.
+    /// Whether to close stdin afterwards.
     pub is_last: bool,
 }
 
-/// What is heard of a program.
+/// The result of waiting for a program's next line of output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Heard {
-    /// A line of its output, without its end.
+    /// A line of output, without its line terminator.
     Line(Vec<u8>),
-    /// It says more than it may: one line, or all of it, is longer than this many bytes.
+    /// The program exceeded its output limit: one line, or the whole output, is longer than this many bytes.
     TooMuch(u64),
-    /// It has ended.
+    /// The program has exited.
     Ended(Exit),
 }
 
-/// How a program has ended.
+/// The exit status of a program, with diagnostics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exit {
-    /// Its exit code; `None` where a signal ended it, or where it ran on with its output closed and had to be ended.
+    /// The exit code; `None` if a signal ended the program, or if it was killed because it kept running after closing
+    /// its stdout.
     pub code: Option<i32>,
-    /// The signal that ended it.
+    /// The signal that ended the program.
     pub signal: Option<i32>,
-    /// What it took too much of, where it was ended for that: such as `more than 64 MiB of memory`.
+    /// The resource limit for which the program was killed, if any, such as `more than 64 MiB of memory`.
     pub excess: Option<String>,
-    /// Whether something that it has started still held its output open, and said nothing any more: its work may be cut off.
+    /// Whether a child process still held stdout open but had stopped writing. The output may then be incomplete.
     pub is_cut: bool,
-    /// The end of what it wrote to its error output.
+    /// The tail of the program's stderr.
     pub complaint: String,
-    /// Advice that names the setting to change, if its confinement may have caused the failure.
+    /// Advice that names the setting to change, if the sandbox may have caused the failure.
     pub hint: Option<String>,
 }
 
 impl Exit {
-    /// A few words for messages.
+    /// Returns a short description for error messages.
     pub fn words(&self) -> String {
         let how = match (&self.excess, self.code, self.signal) {
             (Some(excess), _, _) => format!("a forced kill for using {excess}"),
@@ -319,7 +327,7 @@ impl Exit {
         } else {
             how
         };
-        // The hint precedes the error output, whose end is cut off in long messages.
+        // The hint precedes stderr, whose end is truncated in long messages.
         let how = match &self.hint {
             Some(hint) => format!("{how} ({hint})"),
             None => how,
@@ -331,7 +339,7 @@ impl Exit {
     }
 }
 
-/// What a program has written to its error output, the last line first: there most of them say what is wrong.
+/// Formats a program's stderr with the last line first, because most programs report the error there.
 pub fn essence(complaint: &str) -> String {
     match complaint.trim().rsplit_once('\n') {
         None => complaint.trim().to_owned(),

@@ -1,4 +1,5 @@
-//! Rollouts: a new version of a bundle takes over in stages, and is rolled back if it does worse than the one in use.
+//! Rollouts: a new version of a bundle takes over in stages, and is rolled back if it performs worse than the stable
+//! version.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,12 +15,12 @@ use crate::job::budget::{Millis, Usd};
 use crate::job::status::JobStatus;
 use crate::ports::clock::Timestamp;
 
-/// How a rollout is to go.
+/// The settings of a new rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RolloutRequest {
-    /// The new version. For a pushed bundle, its number, by default the newest. For a listed one, the name under which the new
-    /// directory is listed.
+    /// The new version. For a pushed bundle, its number, by default the newest. For a bundle that the operator has
+    /// listed, the name under which the new directory is listed.
     pub candidate: Option<String>,
     /// Percentage of new jobs to shadow before any runs on the candidate; null for no such stage.
     pub shadow_percent: Option<u8>,
@@ -27,13 +28,14 @@ pub struct RolloutRequest {
     pub shadow_usd: Usd,
     /// Tenants that get the candidate of a listed bundle first, for all their jobs.
     pub tenants: BTreeSet<TenantId>,
-    /// Rising percentages of new jobs, each from 1 to 99. All jobs follow the last one.
+    /// Increasing percentages of new jobs, each from 1 to 99. After the last one, the candidate gets all jobs.
     pub steps: Vec<u8>,
     /// Number of the candidate's jobs that must end in a stage before the next one starts.
     pub jobs: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
-    /// How long a stage waits for its open jobs once that number has started. Those that take longer count as failures.
+    /// Maximum time that a stage waits for its open jobs once `jobs` of them have started. Jobs that take longer count
+    /// as failures.
     pub wait: Millis,
 }
 
@@ -56,7 +58,7 @@ impl Default for RolloutRequest {
     }
 }
 
-/// The jobs that a candidate gets.
+/// A stage of a rollout, defined by the jobs that the candidate gets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
@@ -64,7 +66,7 @@ pub enum Stage {
     Shadow(u8),
     /// All new jobs of these tenants.
     Tenants(BTreeSet<TenantId>),
-    /// This percentage of new jobs, and all those of an earlier stage's tenants.
+    /// This percentage of new jobs, and all new jobs of an earlier stage's tenants.
     Share(u8),
 }
 
@@ -94,16 +96,16 @@ pub enum RolloutState {
     Active,
     /// The candidate is the version in use.
     Completed,
-    /// A test found the candidate worse. What it taught is withdrawn.
+    /// A statistical test found the candidate worse. The knowledge learned from it is withdrawn.
     RolledBack,
-    /// A person rolled the candidate back. What it taught is withdrawn.
+    /// A person rolled the candidate back. The knowledge learned from it is withdrawn.
     Aborted,
     /// Another version was put in use, or the candidate was removed.
     Superseded,
 }
 
 impl RolloutState {
-    /// The word used in tables and metrics.
+    /// Returns the name used in tables and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -120,17 +122,17 @@ impl RolloutState {
 pub struct Tally {
     /// Jobs that have ended.
     pub jobs: u64,
-    /// Those without a clean result.
+    /// Jobs without a clean result.
     pub failures: u64,
-    /// Those with a call that was denied without an approver.
+    /// Jobs with a call that was denied without involving an approver.
     pub denials: u64,
-    /// Those with a call that an approver denied.
+    /// Jobs with a call that an approver denied.
     pub rejections: u64,
-    /// Their cost, in millionths of a US dollar.
+    /// Total cost, in millionths of a US dollar.
     pub usd_micro: u64,
-    /// Their tokens, sent and received.
+    /// Total input and output tokens.
     pub tokens: u64,
-    /// Their run time in milliseconds.
+    /// Total run time in milliseconds.
     pub wall_ms: u64,
 }
 
@@ -149,7 +151,7 @@ impl Tally {
         }
     }
 
-    /// The names of [`Self::figures`].
+    /// The labels of the values that [`Self::figures`] returns.
     pub const FIGURES: [&str; 7] = [
         "Jobs",
         "Succeeded",
@@ -160,7 +162,7 @@ impl Tally {
         "With rejections",
     ];
 
-    /// Returns its figures for a table.
+    /// Returns the statistics, formatted for a table.
     pub fn figures(&self) -> [String; 7] {
         let successes = self.jobs - self.failures;
         let each = |sum: u64, count: u64, shown: fn(u64) -> String| {
@@ -197,10 +199,9 @@ pub enum Trigger {
 }
 
 impl Trigger {
-    /// Every trigger.
     pub const ALL: [Self; 4] = [Self::Failures, Self::Cost, Self::Denials, Self::Rejections];
 
-    /// Its name for people.
+    /// Returns the display name.
     pub const fn words(self) -> &'static str {
         match self {
             Self::Failures => "failures",
@@ -211,12 +212,13 @@ impl Trigger {
     }
 }
 
-/// The evidence that a candidate is worse in one respect.
+/// The evidence that a candidate is worse by one criterion.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Evidence {
-    /// The respect.
+    /// The criterion.
     pub trigger: Trigger,
-    /// Starts at 1. At 100 the candidate is rolled back, which happens to an equal one with a probability of at most 1%.
+    /// Starts at 1. At 100 the candidate is rolled back; for an equally good candidate, the probability of that is at
+    /// most 1%.
     pub value: f64,
 }
 
@@ -224,15 +226,16 @@ impl Evidence {
     /// The value at which a candidate is rolled back.
     pub const THRESHOLD: f64 = 100.0;
 
-    /// The value from which a rollout does not advance by itself.
+    /// The value at or above which a rollout does not advance automatically.
     pub const DOUBT: f64 = 20.0;
 }
 
-/// By how much the candidate's share of failures may exceed the stable version's when a rollout advances by itself.
+/// The maximum amount by which the candidate's failure rate may exceed the stable version's for a rollout to advance
+/// automatically.
 const FAILURES_TOLERANCE: f64 = 0.1;
 
 /// The latest rollout of a bundle.
-// Add fields only with a default: this is stored.
+// This type is stored, so new fields need a default.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Rollout {
     /// Identifies it in the provenance of its jobs.
@@ -255,7 +258,7 @@ pub struct Rollout {
     pub stage: usize,
     /// Number of the candidate's jobs that have ended in this stage.
     pub stage_jobs: u32,
-    /// The number at which the next stage starts.
+    /// Number of ended jobs at which the next stage starts.
     pub stage_jobs_needed: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
@@ -263,7 +266,7 @@ pub struct Rollout {
     pub shadow_usd: Usd,
     /// The stable version's jobs, over all stages after the shadow.
     pub of_stable: Tally,
-    /// The candidate's jobs, likewise.
+    /// The candidate's jobs, over all stages after the shadow.
     pub of_candidate: Tally,
     /// The evidence against the candidate, by trigger.
     pub evidence: Vec<Evidence>,
@@ -271,27 +274,27 @@ pub struct Rollout {
     pub by: String,
     /// Time of the start.
     pub started_at: Timestamp,
-    /// How long a stage that has its number of jobs waits for those that are still open.
+    /// Maximum time that a stage with enough jobs waits for the ones that are still open.
     #[serde(default = "default_wait")]
     pub wait: Millis,
     /// The number of jobs that the stage waits for.
     #[serde(default)]
     pub awaited_jobs: usize,
-    /// The latest jobs of the tenants that come first, from before the rollout.
+    /// The latest jobs from before the rollout of the tenants that get the candidate first.
     #[serde(default)]
     pub of_earlier: Tally,
 }
 
 impl Rollout {
-    /// Fewest jobs of the stable version that the candidate is compared with.
+    /// Minimum number of the stable version's jobs for a comparison with the candidate.
     pub const BASELINE_MIN: u64 = 10;
 
-    /// Whether its candidate is being tried.
+    /// Whether the rollout is in progress.
     pub fn is_active(&self) -> bool {
         self.state == RolloutState::Active
     }
 
-    /// Whether all new jobs run on its candidate.
+    /// Whether the rollout is in its last stage, in which all new jobs run on the candidate.
     pub const fn is_at_end(&self) -> bool {
         self.stage + 1 >= self.stages.len()
     }
@@ -323,7 +326,7 @@ impl Rollout {
                 .any(|evidence| evidence.value >= Evidence::DOUBT)
     }
 
-    /// Returns why it ended, or what it waits for.
+    /// Returns a status message: why the rollout ended, or what it is waiting for.
     pub fn standing(&self) -> String {
         if !self.is_active() {
             self.why.clone()
@@ -362,13 +365,13 @@ pub struct ShadowSide {
     pub job_id: JobId,
     /// Its status. A shadow that would pause for a person, its budget or its model is cancelled.
     pub status: JobStatus,
-    /// Its figures, as a tally of one job.
+    /// Its statistics, as a tally of one job.
     pub tally: Tally,
     /// Its first writes, each as the tool and its arguments, shortened.
     pub effects: Vec<String>,
 }
 
-/// A live job beside its shadow.
+/// A live job and its shadow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ShadowPair {
     /// The live job.
@@ -388,7 +391,7 @@ pub struct ShadowPair {
 pub struct ShadowReport {
     /// The pairs in which both jobs have ended, oldest first.
     pub pairs: Vec<ShadowPair>,
-    /// Number of pairs in which one has not.
+    /// Number of pairs in which a job has not ended yet.
     pub open: u64,
     /// The live jobs of the pairs.
     pub live: Tally,
@@ -397,7 +400,8 @@ pub struct ShadowReport {
 }
 
 impl ShadowReport {
-    /// Returns the pairs that differ: first those in status or effects, and of each kind the newest first.
+    /// Returns the pairs that differ. Pairs that differ in status or effects come first, and each group is ordered
+    /// newest first.
     pub fn differing(&self) -> Vec<&ShadowPair> {
         let acts_alike = |pair: &ShadowPair| pair.is_same_effects && pair.live.status == pair.shadow.status;
         let mut pairs: Vec<_> = self
@@ -410,7 +414,7 @@ impl ShadowReport {
         pairs
     }
 
-    /// Sums the pairs up in a sentence.
+    /// Returns a one-line summary of the pairs.
     pub fn summary(&self) -> String {
         let count = |is: fn(&&ShadowPair) -> bool| self.pairs.iter().filter(is).count();
         let results = count(|pair| pair.is_same_result);
@@ -425,7 +429,7 @@ impl ShadowReport {
 
 type Reply<'a, T> = BoxFuture<'a, Result<T, UserError>>;
 
-/// Starts and steers rollouts. A change returns when every node has applied it.
+/// Starts and controls rollouts. A method that makes a change returns once every node has applied it.
 pub trait RolloutControl: Send + Sync {
     /// Returns the latest rollout of each bundle that the caller may see.
     fn list(&self) -> Reply<'_, Vec<Rollout>>;
@@ -436,7 +440,7 @@ pub trait RolloutControl: Send + Sync {
     /// Starts the next stage now.
     fn advance(&self, bundle: String) -> Reply<'_, Rollout>;
 
-    /// Rolls the candidate back, and withdraws what it taught.
+    /// Rolls the candidate back, and withdraws the knowledge learned from it.
     fn abort(&self, bundle: String, because: String) -> Reply<'_, Rollout>;
 
     /// Pairs the shadows of the latest rollout with their live jobs.

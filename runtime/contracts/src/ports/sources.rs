@@ -1,6 +1,6 @@
-//! The job's input documents as a port: what may be read, and nothing else.
+//! The port through which a job reads its input documents, and no other files.
 //!
-//! The methods block on the disk. Actors call them on the blocking pool, never in a handler.
+//! The methods block on disk I/O. Actors must call them on the blocking pool, never in a handler.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,63 +17,64 @@ use crate::job::table::{self, Batches, TableHeader, TableRequest};
 use crate::job::task::ReasonCode;
 use crate::job::workspace::WorkspaceSpec;
 
-/// Longest place of quoted words, in bytes: of words with more markup between them, another place is looked for.
+/// Maximum length of a quotation's source range, in bytes. If markup makes a match longer than this, the search
+/// continues with the next match.
 pub const PLACE_BYTES_MAX: u64 = 8 * 1024;
 
-/// Most skipped files that an error names.
+/// Maximum number of skipped files that an error names.
 const NAMED_FILES_MAX: usize = 3;
 
-/// The inputs of one job. For a PDF, Office or mail file, all bytes and offsets are those of its extracted text.
+/// The inputs of one job. For a PDF, Office or email file, all bytes and offsets refer to its extracted text.
 pub trait Sources: Send + Sync {
-    /// Lists every document, sorted by path, and every file that is no document, with the reason.
+    /// Lists all documents, sorted by path, and all skipped files with the reason for each.
     fn list(&self) -> Result<Listing, SourceError>;
 
-    /// Lists like [`Self::list`], but may stop early once `is_enough` holds for what was found so far. Extracting the text of
-    /// every document can take minutes.
+    /// Like [`Self::list`], but may stop early once `is_enough` returns `true` for the listing so far. Extracting the
+    /// text of every document can take minutes.
     fn list_until(&self, is_enough: &dyn Fn(&Listing) -> bool) -> Result<Listing, SourceError> {
         let _ = is_enough;
         self.list()
     }
 
-    /// The readable text of a slice. Fails where the file's content is not what the slice says.
+    /// Returns the readable text of a slice. Fails if the file's content no longer matches the slice.
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError>;
 
-    /// The raw bytes of a file, at most `bytes_max` from `start`, refused outside the inputs.
+    /// Returns up to `bytes_max` raw bytes of a file, from offset `start`. Must reject a path outside the inputs.
     fn bytes(&self, path: &str, start: u64, bytes_max: u64) -> Result<Vec<u8>, SourceError>;
 
-    /// Where a document contains quoted words: exactly, or as the same words in another form (composed letters,
-    /// line ends, typographic signs, markup). The answer holds the place, at most [`PLACE_BYTES_MAX`] long, and the file's
-    /// own text there.
+    /// Finds a quotation in a document, either exactly or in an equivalent form (Unicode composition, line endings,
+    /// typographic characters, markup). Returns its range, at most [`PLACE_BYTES_MAX`] long, and the file's own text in
+    /// that range.
     fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError>;
 
-    /// Returns the page, slide or cells, the table header and the extracted text of a place in a document.
+    /// Returns the page, slide or cells, the table header and the extracted text of a range in a document.
     fn provenance(&self, path: &str, place: Place) -> Result<Provenance, SourceError> {
         let _ = (path, place);
         Ok(Provenance::default())
     }
 
-    /// The path of the document that is meant where it is named in another form (normal form, case, `./`,
-    /// quoted), if there is exactly one; else the path as it is given.
+    /// Resolves a variant spelling of a path (Unicode normalization, case, `./`, quotes) to a document's path, if
+    /// exactly one document matches. Otherwise returns `path` unchanged.
     fn resolve(&self, path: &str) -> Result<String, SourceError> {
         Ok(path.to_owned())
     }
 
-    /// Returns the only input directory on this machine.
+    /// Returns the local path of the input directory, if the job has exactly one.
     fn directory(&self) -> Option<&Path> {
         None
     }
 
-    /// Whether that directory was uploaded, so that no repository around it applies.
+    /// Whether the input directory was uploaded, in which case an enclosing repository does not apply.
     fn is_upload(&self) -> bool {
         false
     }
 
-    /// Whether `include` and `exclude` select a path in that directory, and it is no output of a job.
+    /// Whether `include` and `exclude` select a path in the input directory, and the path is not a job's output.
     fn selects(&self, _path: &str, _is_directory: bool) -> bool {
         false
     }
 
-    /// Copies the only input directory for a workspace.
+    /// Copies the job's single input directory for a workspace.
     fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
         let _ = workspace;
         Err(SourceError::Outside {
@@ -81,14 +82,14 @@ pub trait Sources: Send + Sync {
         })
     }
 
-    /// Reads the only input as a table.
+    /// Reads the job's single input as a table.
     fn table(&self, request: &TableRequest) -> Result<(TableHeader, Batches), UserError> {
         let _ = request;
         Err(table::invalid("these inputs have no table"))
     }
 }
 
-/// Shared inputs of a job.
+/// A shared handle to the inputs of a job.
 pub type SourcesRef = Arc<dyn Sources>;
 
 /// The files found in a job's inputs.
@@ -120,72 +121,58 @@ pub struct Document {
     pub extracted: Option<Digest>,
 }
 
-/// Quoted words that were found in a document.
+/// A quotation that was found in a document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocatedQuote {
-    /// Its place.
+    /// The quotation's range in the document.
     pub place: Place,
-    /// The file's own text there.
+    /// The file's own text in that range.
     pub quote: String,
-    /// How the file's bytes become text.
+    /// The file's character encoding.
     pub encoding: Encoding,
 }
 
-/// Failed to read an input.
+/// A failure to read an input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
     /// The input folder or file does not exist.
     #[error("the input `{path}` does not exist")]
-    Missing {
-        /// The path.
-        path: String,
-    },
-    /// The operating system refused.
+    Missing { path: String },
+    /// The operating system returned an error.
     #[error("the input `{path}` cannot be read: {detail}")]
     Unreadable {
-        /// The path.
         path: String,
-        /// What the operating system said.
+        /// The operating system's error message.
         detail: String,
     },
     /// The process may not open any more files.
     #[error("the input `{path}` cannot be opened: too many open files")]
-    DescriptorsExhausted {
-        /// The path.
-        path: String,
-    },
-    /// There is no document in the inputs.
+    DescriptorsExhausted { path: String },
+    /// The inputs contain no document.
     #[error(
         "no readable document in {inputs} ({skipped} files skipped, {own} of them output of anthill){causes}"
     )]
     NoDocuments {
-        /// The inputs.
+        /// The input paths, formatted for display.
         inputs: String,
-        /// How many files were skipped.
+        /// The number of skipped files.
         skipped: usize,
-        /// How many of these this program has written itself.
+        /// The number of skipped files that anthill generated itself.
         own: usize,
-        /// The first skipped files with their reasons, as the end of the message.
+        /// The first skipped files with their reasons, formatted as the end of the message.
         causes: String,
     },
     /// The path leads outside the inputs.
     #[error("`{path}` is not below the job's inputs")]
-    Outside {
-        /// The path.
-        path: String,
-    },
-    /// The content is not what it was when the job listed it.
+    Outside { path: String },
+    /// The file has changed since the job listed it.
     #[error("`{path}` has changed since the job listed it")]
-    Changed {
-        /// The path.
-        path: String,
-    },
-    /// A glob of the spec does not parse.
+    Changed { path: String },
+    /// A glob pattern in the job's specification is invalid.
     #[error("the pattern `{pattern}` is not valid: {detail}")]
     Pattern {
-        /// The pattern.
         pattern: String,
-        /// Why.
+        /// The parse error.
         detail: String,
     },
 }
@@ -197,7 +184,7 @@ impl SourceError {
         let others = skipped.iter().filter(|file| file.reason != SkipReason::OwnOutput);
         let mut others: Vec<&Skipped> = others.collect();
         let own = skipped.len() - others.len();
-        // A scanned contract matters more than the images beside it.
+        // List binary files last: a scanned contract matters more than the images next to it.
         others.sort_by_key(|file| file.reason == SkipReason::Binary);
         let named = others.iter().take(NAMED_FILES_MAX);
         let mut causes: Vec<String> = named
@@ -221,7 +208,7 @@ impl SourceError {
         }
     }
 
-    /// The stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static Code {
         match self {
             Self::Missing { .. } => &codes::INPUT_MISSING,
@@ -236,7 +223,7 @@ impl SourceError {
 }
 
 impl From<&SourceError> for AgentFailure {
-    /// What the lead must know of an input that cannot be read.
+    /// Converts an input error to the failure that is reported to the lead.
     fn from(error: &SourceError) -> Self {
         let reason = match error {
             SourceError::Changed { .. } | SourceError::Missing { .. } | SourceError::Unreadable { .. } => {

@@ -1,7 +1,7 @@
-//! The store as a port: a journal per job, blobs by content, and projections to read.
+//! The storage ports: a journal per job, content-addressed blobs, and read projections.
 //!
-//! An append is acknowledged after it is durable and never before. An error of an append means *unknown*: the frame
-//! may or may not stand after a restart, so the engine fails stop and the caller must read the journal again.
+//! An append must be acknowledged only after it is durable. If an append fails, its outcome is *unknown*: the frame may
+//! or may not exist after a restart. The engine therefore stops, and the caller must read the journal again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -35,88 +35,92 @@ use crate::ports::calls::{CallFilter, CallRow, OpenCalls};
 use crate::ports::clock::Timestamp;
 use crate::ports::model::Billing;
 
-/// Some events to append, with the blobs that they name.
+/// A frame of events to append, with the blobs that they reference.
 #[derive(Debug, Clone)]
 pub struct Append {
-    /// The job.
     pub job_id: JobId,
-    /// The writer's fence: the epoch that [`JournalStore::take_lease`] gave it.
+    /// The writer's fencing token: the epoch that [`JournalStore::take_lease`] returned.
     pub epoch: u64,
-    /// Number that the new frame must get; the one after the last.
+    /// The new frame's sequence number, which must follow the last frame's.
     pub seq: u64,
-    /// When, for people.
+    /// The wall clock time, for display.
     pub at: Timestamp,
-    /// The events; at least one. Shared, so that an append that was refused can be tried again without a copy.
+    /// The events; at least one. They are shared so that a rejected append can be retried without a copy.
     pub events: Arc<[JobEvent]>,
-    /// Bodies named by the events; durable with them or before them.
+    /// The blobs that the events reference. They must become durable with or before the events.
     pub blobs: Vec<Blob>,
 }
 
 /// A granted lease on a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
-    /// The fence; higher than every earlier one of this job.
+    /// The fencing token, which is higher than all earlier epochs of this job.
     pub epoch: u64,
-    /// Number of the last frame; 0 where there is none.
+    /// The sequence number of the last frame; 0 if the journal is empty.
     pub last_seq: u64,
 }
 
-/// A fold of a job's journal, opaque to the store.
+/// A job's state, folded from its journal. It is opaque to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Number of the last frame in it.
+    /// The sequence number of the last frame that the state includes.
     pub seq: u64,
-    /// The fold, as its writer encoded it.
+    /// The state, as encoded by its writer.
     pub state: Vec<u8>,
 }
 
-/// What removed jobs leave free.
+/// The storage that is reclaimed from removed jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Freed {
-    /// Bodies that no other journal names.
+    /// The number of blobs that no other journal references.
     pub bodies: u64,
-    /// Bytes of these and of the journals.
+    /// The total size of these blobs and of the journals.
     pub bytes: u64,
 }
 
-/// How thoroughly a store's files are cleared of removed data.
+/// The thoroughness with which deleted data is purged from a store's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scrub {
     /// Empties the log, and rewrites the file if that is quick.
     Routine,
-    /// Rewrites the file at any size. Writes wait meanwhile.
+    /// Rewrites the file regardless of its size. Writes are blocked in the meantime.
     Full,
 }
 
-/// Waits until a frame is durable.
+/// A future that resolves once a frame is durable.
 pub type Durable = BoxFuture<'static, Result<(), StoreError>>;
 
-/// Something that holds files, threads or connections.
+/// A resource that holds files, threads or connections.
 pub trait Close {
-    /// Writes what is queued and gives everything free; a second call does nothing more. Blocks: in an actor, call it on the
-    /// blocking pool. Answers the failure that stopped it, if one did.
+    /// Flushes queued writes and releases all resources. Further calls have no effect. Returns the error that stopped
+    /// the store, if any.
+    ///
+    /// This blocks, so an actor must call it on the blocking pool.
     fn close(&self) -> Result<(), StoreError>;
 }
 
-/// The journals of jobs: each has one writer, which holds its lease.
+/// Stores the journals of jobs. Each journal has a single writer, which holds its lease.
 pub trait JournalStore: Close + Send + Sync {
-    /// Makes the holder the job's single writer: every later append with a lower epoch is refused. In a cluster it fails with
-    /// [`StoreError::Owned`] if another live node owns the job, and with [`StoreError::LeaseLost`] if the holder has departed.
+    /// Makes `holder` the job's single writer. Every later append with a lower epoch must be rejected.
+    ///
+    /// In a cluster, fails with [`StoreError::Owned`] if another live node owns the job, and with
+    /// [`StoreError::LeaseLost`] if the holder has departed.
     fn take_lease(&self, job_id: JobId, holder: NodeId) -> BoxFuture<'_, Result<Lease, StoreError>>;
 
-    /// Takes one frame in; what it answers with waits until the frame and its blobs are durable.
+    /// Queues one frame, and returns a future that resolves once the frame and its blobs are durable.
     ///
-    /// Frames that are taken in one after the other are written in that order, and one that is not written takes back
-    /// all that follow it. So the next one may be handed in before the last one is durable. One that takes over the output
-    /// of a job that was removed meanwhile is refused with [`StoreError::NoBlob`].
+    /// Frames must be written in the order in which they are queued, and if one is not written, all later ones must be
+    /// discarded. The caller may therefore queue a frame before the previous one is durable. A frame that reuses the
+    /// output of a job that has since been removed is rejected with [`StoreError::NoBlob`].
     fn enqueue(&self, append: Append) -> BoxFuture<'_, Result<Durable, StoreError>>;
 
-    /// Appends one frame. When this returns well, the frame and its blobs are durable.
+    /// Appends one frame. On success, the frame and its blobs are durable.
     fn append(&self, append: Append) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move { self.enqueue(append).await?.await })
     }
 
-    /// Frames of a job from number `from_seq` on, in order, at most `frames_max`. The chain is checked as it is read.
+    /// Returns up to `frames_max` frames of a job in order, starting at `from_seq`. The hash chain must be verified as
+    /// it is read.
     fn frames(
         &self,
         job_id: JobId,
@@ -124,7 +128,7 @@ pub trait JournalStore: Close + Send + Sync {
         frames_max: usize,
     ) -> BoxFuture<'_, Result<Vec<Frame>, StoreError>>;
 
-    /// Returns a job's specification, which its first frame holds.
+    /// Returns a job's specification, from its first frame.
     fn spec(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<Arc<JobSpec>>, StoreError>> {
         Box::pin(async move {
             Ok(self
@@ -136,41 +140,43 @@ pub trait JournalStore: Close + Send + Sync {
         })
     }
 
-    /// Keeps a fold of the journal; replaces an older one.
+    /// Stores a snapshot of a job's state, replacing any older one.
     fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// The newest snapshot of a job.
+    /// Returns the newest snapshot of a job.
     fn snapshot(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<Snapshot>, StoreError>>;
 
-    /// Walks the chain of one job, or of all, and every blob that it names.
+    /// Verifies the hash chain of one job, or of all jobs, and every blob that they reference.
     fn verify(&self, job_id: Option<JobId>) -> BoxFuture<'_, Result<AuditReport, StoreError>>;
 
-    /// Removes the journal of a job whose last frame is still this one, with all that was made of it; of one that has gone
-    /// on it is [`StoreError::OutOfOrder`]. No reader finds the job any more when this returns well. What it has held is
-    /// given back by [`BlobStore::sweep`].
+    /// Removes a job's journal and everything derived from it, if its last frame is still `last_seq`. Fails with
+    /// [`StoreError::OutOfOrder`] if the journal has grown.
+    ///
+    /// On success, no reader can find the job any more. Its storage is reclaimed later by [`BlobStore::sweep`].
     fn remove(&self, job_id: JobId, last_seq: u64) -> BoxFuture<'_, Result<(), StoreError>>;
 }
 
-/// Bodies by their content. They are written with the frames that name them.
+/// Content-addressed blobs. They are written together with the frames that reference them.
 pub trait BlobStore: Close + Send + Sync {
-    /// A blob's bytes. Checked against the address.
+    /// Returns a blob, after verifying its content against `digest`.
     fn blob(&self, digest: Digest) -> BoxFuture<'_, Result<Blob, StoreError>>;
 
-    /// Gives back what removed journals have held, and the bodies that no other journal names. Appends go on meanwhile, and
-    /// keep what they name. Broken off anywhere, it goes on from there the next time.
+    /// Reclaims the storage of removed journals, and the blobs that no other journal references. Appends continue
+    /// concurrently, and the blobs that they reference must be retained. An interrupted sweep resumes on the next call.
     fn sweep(&self) -> BoxFuture<'_, Result<Freed, StoreError>>;
 
-    /// What [`Self::sweep`] would give back if these jobs were removed as well.
+    /// Returns the amount that [`Self::sweep`] would reclaim if these jobs were removed as well.
     fn would_free(&self, jobs: Vec<JobId>) -> BoxFuture<'_, Result<Freed, StoreError>>;
 }
 
-/// Every row of a list of a job. Such a list only grows, and its first row has the position 0.
+/// The range that selects all rows of one of a job's lists. These lists are append-only, and their positions start
+/// at 0.
 pub const ALL_ROWS: Range<u64> = 0..u64::MAX;
 
-/// What people and later jobs see of journals: tables that can be made again from them.
+/// Projections of the journals for users and later jobs: tables that can be rebuilt from the journals.
 pub trait ReadModels: Close + Send + Sync {
-    /// The newest finished task under this memo key, of this tenant only. What the asking job itself has just finished
-    /// may be missing: a job does not wait for its own tables.
+    /// Returns the tenant's newest finished task with this memo key. Tasks that the job `asker` has just finished may
+    /// be missing, because a job does not wait for its own projections.
     fn memo(
         &self,
         asker: JobId,
@@ -178,59 +184,61 @@ pub trait ReadModels: Close + Send + Sync {
         key: Digest,
     ) -> BoxFuture<'_, Result<Option<Memo>, StoreError>>;
 
-    /// Jobs, newest first.
+    /// Lists jobs, newest first.
     fn jobs(&self, filter: JobFilter) -> BoxFuture<'_, Result<Vec<JobRow>, StoreError>>;
 
-    /// One job.
+    /// Returns the job with this ID, if it exists.
     fn job(&self, job_id: JobId) -> BoxFuture<'_, Result<Option<JobRow>, StoreError>>;
 
-    /// The plan of a job as it stands, the nodes included without which the job goes on; it has none before it is made.
+    /// Returns a job's current plan, including the nodes that the job has dropped. The plan is empty until it has been
+    /// created.
     fn plan(&self, job_id: JobId) -> BoxFuture<'_, Result<Plan, StoreError>>;
 
-    /// Tasks of a job in the order in which they became known: those at these positions.
+    /// Returns a job's tasks at these positions, in the order in which they became known.
     fn tasks_at(
         &self,
         job_id: JobId,
         positions: Range<u64>,
     ) -> BoxFuture<'_, Result<Vec<TaskRow>, StoreError>>;
 
-    /// Steps of a job in the order in which they were recorded: those at these positions.
+    /// Returns a job's steps at these positions, in the order in which they were recorded.
     fn steps_at(
         &self,
         job_id: JobId,
         positions: Range<u64>,
     ) -> BoxFuture<'_, Result<Vec<StepRow>, StoreError>>;
 
-    /// Versions of artifacts of a job in the order in which they were posted, with their reviews: those at these positions.
+    /// Returns a job's artifact versions at these positions, with their reviews, in the order in which they were
+    /// posted.
     fn artifacts_at(
         &self,
         job_id: JobId,
         positions: Range<u64>,
     ) -> BoxFuture<'_, Result<Vec<ArtifactRow>, StoreError>>;
 
-    /// All tasks of a job.
+    /// Returns all tasks of a job.
     fn tasks(&self, job_id: JobId) -> BoxFuture<'_, Result<Vec<TaskRow>, StoreError>> {
         self.tasks_at(job_id, ALL_ROWS)
     }
 
-    /// All steps of a job.
+    /// Returns all steps of a job.
     fn steps(&self, job_id: JobId) -> BoxFuture<'_, Result<Vec<StepRow>, StoreError>> {
         self.steps_at(job_id, ALL_ROWS)
     }
 
-    /// All versions of artifacts of a job.
+    /// Returns all artifact versions of a job.
     fn artifacts(&self, job_id: JobId) -> BoxFuture<'_, Result<Vec<ArtifactRow>, StoreError>> {
         self.artifacts_at(job_id, ALL_ROWS)
     }
 
-    /// Entries of the effect ledgers that pass the filter.
+    /// Returns the entries of the effect ledgers that match the filter.
     fn calls(&self, filter: CallFilter) -> BoxFuture<'_, Result<Vec<CallRow>, StoreError>>;
 
-    /// The calls that wait for a person, by tenant. The latest changes may be missing.
+    /// Counts the calls that are waiting for a person, by tenant. The latest changes may be missing.
     fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCalls>, StoreError>>;
 
-    /// What models have cost the jobs of each tenant since the start of an hour; within this month, also those that were removed. A
-    /// tenant that has spent nothing since is left out.
+    /// Returns each tenant's model costs since `since`, which is the start of an hour. Within the current month, this
+    /// includes removed jobs. Tenants that have spent nothing in that time are omitted.
     fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, Costs>, StoreError>>;
 
     /// Returns one tenant's entry of [`Self::spent`].
@@ -239,13 +247,14 @@ pub trait ReadModels: Close + Send + Sync {
         Box::pin(async move { Ok(spent.await?.remove(&tenant).unwrap_or_default()) })
     }
 
-    /// How many jobs have not ended. What has just changed may be missing: this is asked again and again, and keeps no writer busy.
+    /// Counts the jobs that have not ended. The latest changes may be missing, because this is polled frequently and
+    /// must not burden a writer.
     fn open_jobs(&self) -> BoxFuture<'_, Result<OpenJobs, StoreError>>;
 
-    /// About how many bytes each job of a tenant takes on the disk. What has just changed may be missing here as well.
+    /// Returns the approximate disk usage of each of a tenant's jobs, in bytes. The latest changes may be missing.
     fn sizes(&self, tenant: TenantId) -> BoxFuture<'_, Result<BTreeMap<JobId, u64>, StoreError>>;
 
-    /// Returns the sum of [`Self::sizes`], and their number.
+    /// Returns the sum of [`Self::sizes`], and the number of jobs.
     fn total_size(&self, tenant: TenantId) -> BoxFuture<'_, Result<(u64, u64), StoreError>> {
         let sizes = self.sizes(tenant);
         Box::pin(async move {
@@ -256,20 +265,21 @@ pub trait ReadModels: Close + Send + Sync {
     }
 }
 
-/// Numbers of jobs by tenant and by why they have paused; without a reason they run, or would if they had a lead.
+/// Counts of open jobs by tenant and pause reason. Jobs without a reason are running, or would be if they had a lead.
 pub type OpenJobs = BTreeMap<(TenantId, Option<ReasonCode>), u64>;
 
-/// What models have cost: tokens and money, and nothing else of the amounts.
+/// Model costs. Only the token and dollar fields of the amounts are used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Costs {
-    /// The cost that providers counted.
+    /// The cost based on usage that providers reported.
     pub known: Amount,
-    /// The cost booked at its upper bound. A step whose end is not on record counts from when its model was asked.
+    /// The cost charged at its upper bound. A step whose end is not journaled counts from the time at which its request
+    /// was sent.
     pub unknown: Amount,
 }
 
 impl Costs {
-    /// Adds both.
+    /// Returns the sum of two costs.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {
@@ -278,35 +288,35 @@ impl Costs {
         }
     }
 
-    /// Whether there are none.
+    /// Whether both amounts are zero.
     pub fn is_zero(&self) -> bool {
         self.known.is_zero() && self.unknown.is_zero()
     }
 }
 
-/// An engine that has all three.
+/// A complete storage engine: journals, blobs and projections.
 pub trait Store: JournalStore + BlobStore + ReadModels {}
 
 impl<T: JournalStore + BlobStore + ReadModels + ?Sized> Store for T {}
 
-/// Which jobs to list.
+/// Selects the jobs to list.
 #[derive(Debug, Clone, Default)]
 pub struct JobFilter {
-    /// Only this tenant's.
+    /// Only jobs of this tenant.
     pub tenant: Option<TenantId>,
-    /// Only in this state.
+    /// Only jobs with this status.
     pub state: Option<JobStatus>,
     /// Only jobs older than this one, for paging.
     pub before: Option<JobId>,
-    /// Only the forks of this job. No index serves it.
+    /// Only the forks of this job. This filter is not backed by an index.
     pub forks_of: Option<JobId>,
-    /// Only this end user's. An engine may return others too, which [`Self::has_marks`] tells apart.
+    /// Only jobs of this end user. An engine may return other jobs too; filter them with [`Self::has_marks`].
     pub user: Option<String>,
-    /// Only those with this label, as `NAME=VALUE`. The same applies.
+    /// Only jobs with this label, as `NAME=VALUE`. As with `user`, an engine may return other jobs too.
     pub label: Option<String>,
-    /// Whether the plain calls of the model endpoint are left out.
+    /// Whether to omit plain calls of the model endpoint.
     pub skips_calls: bool,
-    /// Most rows of the answer, up to 10 000; 0 means 100.
+    /// Maximum number of rows, up to 10 000; 0 means 100.
     pub rows_max: usize,
 }
 
@@ -321,7 +331,8 @@ impl JobFilter {
         }
     }
 
-    /// Returns a text that the JSON of each selected row contains. JSON escapes the quotes of users' text.
+    /// Returns a substring that the JSON of every matching row contains. Users' text cannot imitate it, because JSON
+    /// escapes its quotes.
     pub fn row_text(&self) -> Option<String> {
         if let Some(parent) = self.forks_of {
             return Some(format!(r#""fork":{{"parent":"{parent}""#));
@@ -331,7 +342,7 @@ impl JobFilter {
         Some(format!("{}:{}", json!(name), json!(value)))
     }
 
-    /// Whether something with this end user and these labels passes.
+    /// Whether an item with this end user and these labels matches the filter's `user` and `label`.
     pub fn has_marks(&self, user: Option<&String>, labels: &BTreeMap<String, String>) -> bool {
         let has_label = |label: &String| {
             label
@@ -381,9 +392,9 @@ pub struct JobRow {
     pub epoch: u64,
     /// Tasks known so far.
     pub tasks: u64,
-    /// Of these, tasks that succeeded.
+    /// Tasks that succeeded.
     pub tasks_succeeded: u64,
-    /// Of these, tasks whose work was reused from an earlier job.
+    /// Tasks whose work was reused from an earlier job.
     pub tasks_reused: u64,
     /// Cost so far.
     pub spent: Amount,
@@ -409,7 +420,7 @@ pub struct JobRow {
     /// The provider whose error paused the job, if the reason is `model_error`.
     #[serde(default)]
     pub provider: Option<String>,
-    /// Breakdown of `spent`: cached tokens, and the cost booked at its upper bound.
+    /// Breakdown of `spent`: cached tokens, and the cost charged at its upper bound.
     #[serde(default)]
     pub billing: Billing,
     /// Problems with model calls that did not fail the job, such as a truncated prompt.
@@ -418,7 +429,7 @@ pub struct JobRow {
     /// Whether the job is a draft, whose writes are recorded and not executed.
     #[serde(default)]
     pub draft: bool,
-    /// Numbers of its writes and of its calls that wait for a person.
+    /// Counts of its writes and of its calls that are waiting for a person.
     #[serde(default)]
     pub effects: CallCounts,
     /// The version of its bundle, its part in a rollout, or the job that it was forked from; absent if it has none of these.
@@ -436,7 +447,8 @@ pub struct JobRow {
     /// The key of the conversation of which it is a turn, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversation: Option<String>,
-    /// The cost of its own calls by day and model, without those of child jobs. Absent in a cluster's rows from older versions.
+    /// The cost of its own calls by day and model, excluding child jobs. Absent in a cluster's rows from older
+    /// versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spending: Option<Vec<DailySpending>>,
 }
@@ -455,7 +467,7 @@ pub struct DailySpending {
 }
 
 impl DailySpending {
-    /// Adds the cost of a step to a list. A lost step has no kind.
+    /// Adds a step's cost to the entry for its day and model. `kind` is `None` for a lost step.
     pub fn add_to(list: &mut Vec<Self>, at: Timestamp, kind: Option<&StepKind>, cost: Amount) {
         let day = at.start_of_day();
         let tokens = cost.tokens_in.saturating_add(cost.tokens_out);
@@ -491,7 +503,8 @@ impl JobRow {
         Some(self.provenance.as_ref()?.parent.as_ref()?.job_id)
     }
 
-    /// The code of how it has ended or paused, which says what to do; `None` where it has ended well.
+    /// Returns the error code for the reason why the job ended or paused, which indicates what to do; `None` if the job
+    /// succeeded.
     pub fn code(&self) -> Option<&'static Code> {
         match (self.status, self.reason) {
             (JobStatus::Succeeded, _) => None,
@@ -506,15 +519,15 @@ impl JobRow {
             (JobStatus::Paused | JobStatus::Running, Some(ReasonCode::Interrupted) | None) => {
                 Some(&codes::INTERRUPTED)
             }
-            // The journal keeps the provider's own code at the head of what it said.
+            // The journaled detail starts with the code of the provider's error.
             (JobStatus::Paused | JobStatus::Failed, Some(ReasonCode::ModelError)) => {
                 Some(self.told_code().unwrap_or(&codes::MODEL_UNAVAILABLE))
             }
-            // What was never there to read has a code of its own.
+            // An input that was never readable has its own code.
             (JobStatus::Failed | JobStatus::Paused, Some(ReasonCode::InputChanged)) => {
                 Some(self.told_code().unwrap_or(&codes::INPUT_CHANGED))
             }
-            // Only what no task can do without pauses a job for its programs.
+            // A program failure pauses a job only if it affects every task.
             (JobStatus::Paused, Some(ReasonCode::ProgramFailed | ReasonCode::SecretMissing)) => {
                 Some(&codes::JOB_HINDERED)
             }
@@ -525,7 +538,7 @@ impl JobRow {
         }
     }
 
-    /// The first code that its detail names.
+    /// Returns the first error code that `detail` mentions.
     fn told_code(&self) -> Option<&'static Code> {
         let detail = self.detail.as_deref()?;
         let mut words = detail.split(|character: char| !character.is_ascii_alphanumeric());
@@ -557,19 +570,19 @@ pub struct ScoreSum {
 }
 
 impl JobScore {
-    /// How many tasks it is made of.
+    /// Returns the number of scored tasks.
     pub const fn tasks(&self) -> u64 {
         self.with.tasks + self.control.tasks + self.unaided.tasks
     }
 
-    /// Takes in the score of a task.
+    /// Adds the score of a task.
     pub fn add(&mut self, score: &TaskScore) {
         self.by_answers = score.class == EvidenceClass::Test;
         let sum = self.sum_of(score.arm);
         (sum.tasks, sum.sum_milli) = (sum.tasks + 1, sum.sum_milli + u64::from(score.score_milli));
     }
 
-    /// Takes the score of a task out again.
+    /// Removes the score of a task that was added earlier.
     pub fn remove(&mut self, score: &TaskScore) {
         let sum = self.sum_of(score.arm);
         (sum.tasks, sum.sum_milli) = (sum.tasks - 1, sum.sum_milli - u64::from(score.score_milli));
@@ -644,7 +657,7 @@ pub struct TaskRow {
 }
 
 impl TaskRow {
-    /// Returns its status as people read it, in which a row whose work has failed in part is `incomplete`.
+    /// Returns the status for display. A table row whose work partly failed is `incomplete`.
     pub fn state(&self) -> &'static str {
         if self.status == TaskStatus::Succeeded && self.label.is_some() && self.detail.is_some() {
             "incomplete"
@@ -696,7 +709,7 @@ pub enum TierOutcome {
 }
 
 impl TierOutcome {
-    /// The word used in tables and metrics.
+    /// Returns the name used in tables and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Accepted => "accepted",
@@ -741,18 +754,18 @@ pub struct ArtifactRow {
     pub at: Timestamp,
 }
 
-/// Finished work that may be taken instead of doing it again.
+/// Finished work that can be reused instead of repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Memo {
-    /// The job that did it.
+    /// The job that did the work.
     pub job_id: JobId,
-    /// The task that did it.
+    /// The task that did the work.
     pub task_id: TaskId,
-    /// Its output.
+    /// The digest of the task's output.
     pub output: Digest,
-    /// What it cost.
+    /// The cost of the original work.
     pub cost: Amount,
-    /// How good it was found, where a check or a known answer says so.
+    /// The score from a check or a known answer, if any.
     pub score: Option<TaskScore>,
 }
 
@@ -796,115 +809,99 @@ pub struct AuditFlaw {
     pub detail: String,
 }
 
-/// Failed to read or write the store.
+/// A failure to read or write the store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Another process has the data directory.
+    /// Another process holds the data directory.
     #[error("the data directory `{path}` is in use by {holder}")]
     InUse {
-        /// The directory.
         path: String,
-        /// Who holds it, as far as it could be read.
+        /// A description of the holder, if it could be determined.
         holder: String,
     },
     /// The data directory cannot be written.
     #[error("the data directory `{path}` cannot be written: {detail}")]
     NotWritable {
-        /// The directory.
         path: String,
-        /// What the operating system said.
+        /// The operating system's error message.
         detail: String,
     },
-    /// This process may not open one more file.
+    /// The process has reached its limit of open files.
     #[error("`{path}` cannot be opened: too many open files")]
     DescriptorsExhausted {
-        /// What was to be opened.
+        /// The file that could not be opened.
         path: String,
     },
-    /// There is no data directory, and nothing may be made.
+    /// The data directory does not exist, and may not be created.
     #[error("there is no data directory at `{path}`")]
-    NoData {
-        /// The directory.
-        path: String,
-    },
-    /// The journal was deleted, moved or replaced. What is written to it would not be found again.
+    NoData { path: String },
+    /// The journal was deleted, moved or replaced, so further writes to it would be lost.
     #[error("the journal `{path}` was removed or replaced")]
     JournalGone {
-        /// Where it was.
+        /// The journal's former path.
         path: String,
     },
     /// The disk is full.
     #[error("the disk is full: {detail}")]
     DiskFull {
-        /// What the engine said.
+        /// The storage engine's error message.
         detail: String,
     },
-    /// A newer program wrote this data.
+    /// The data was written by a newer version of anthill.
     #[error("the data was written by a newer version of anthill: {detail}")]
     TooNew {
-        /// The file or record, and how it differs from what this version reads.
+        /// The file or record, and how it differs from the format that this version reads.
         detail: String,
     },
-    /// What was read is not what was written.
+    /// The data that was read differs from the data that was written.
     #[error("the store is corrupt: {detail}")]
     Corrupt {
-        /// What is wrong, and where.
+        /// The location and nature of the corruption.
         detail: String,
     },
     /// A newer lead owns the job.
     #[error("epoch {epoch} of job {job_id} is fenced off by epoch {current}")]
     Fenced {
-        /// The job.
         job_id: JobId,
-        /// The epoch that was refused.
+        /// The rejected epoch.
         epoch: u64,
-        /// The epoch that owns the job.
+        /// The epoch of the job's current lease.
         current: u64,
     },
-    /// The frame's number is not the next one.
+    /// The frame's sequence number does not follow the last frame's.
     #[error("frame {seq} of job {job_id} does not follow frame {last}")]
     OutOfOrder {
-        /// The job.
         job_id: JobId,
-        /// The number that was refused.
+        /// The rejected sequence number.
         seq: u64,
-        /// The last frame's.
+        /// The sequence number of the last frame.
         last: u64,
     },
-    /// The caller asked for what can never be stored, such as a frame without an event or above the size limit.
+    /// The data can never be stored, such as a frame that has no events or exceeds the size limit.
     #[error("cannot store the data: {detail}")]
     Invalid {
-        /// What is wrong with it.
+        /// A description of the problem.
         detail: String,
     },
-    /// The tenant may keep no more documents and bundles.
+    /// The tenant has reached its storage limit for uploads and bundles.
     #[error(
         "the tenant's uploads and bundles would exceed its `uploads_bytes_max` of {bytes_max} bytes: \
          remove a bundle with `anthill bundle remove NAME`, or wait for unused uploads to expire"
     )]
-    TenantFull {
-        /// The bound.
-        bytes_max: u64,
-    },
-    /// There is no such job.
+    TenantFull { bytes_max: u64 },
+    /// The job does not exist.
     #[error("no such job {job_id}")]
-    NoJob {
-        /// The job.
-        job_id: JobId,
-    },
-    /// There is no such blob.
+    NoJob { job_id: JobId },
+    /// The blob does not exist.
     #[error("there is no blob {digest}")]
-    NoBlob {
-        /// The address.
-        digest: Digest,
-    },
+    NoBlob { digest: Digest },
     /// The writer's queue is full.
     #[error("the store is busy: its queue of {queue_max} appends is full")]
     Busy {
-        /// The bound.
+        /// The queue's capacity.
         queue_max: usize,
     },
-    /// A write or sync failed, now or earlier; nothing is acknowledged any more until the store is opened anew.
+    /// A write or sync failed, now or earlier. No write is acknowledged until the store is reopened.
     #[error("the store has stopped after a failed write: {detail}")]
     Stopped {
         /// The first failure.
@@ -924,19 +921,14 @@ pub enum StoreError {
     },
     /// Another live node owns the job.
     #[error("job {job_id} is owned by node {owner}")]
-    Owned {
-        /// The job.
-        job_id: JobId,
-        /// Its owner.
-        owner: NodeId,
-    },
+    Owned { job_id: JobId, owner: NodeId },
     /// The node is no longer a live member of its cluster.
     #[error("this node has lost its lease, and other nodes continue its jobs")]
     LeaseLost,
 }
 
 impl StoreError {
-    /// What the runtime does about it.
+    /// Returns the fault class, which determines how the runtime handles the error.
     pub const fn fault(&self) -> Fault {
         match self {
             Self::Busy { .. } | Self::Unavailable { .. } => Fault::Transient,
@@ -960,12 +952,12 @@ impl StoreError {
         }
     }
 
-    /// Whether the job has passed to another writer, which is a normal end for this one.
+    /// Whether another writer has taken over the job, which is a normal way for this writer to stop.
     pub const fn is_ownership_lost(&self) -> bool {
         matches!(self, Self::Fenced { .. } | Self::Owned { .. } | Self::LeaseLost)
     }
 
-    /// The stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static Code {
         match self {
             Self::InUse { .. } => &codes::DATA_IN_USE,

@@ -1,4 +1,4 @@
-//! Tools: what a model may call, what a call is, what comes back, and the [`Toolbox`] port.
+//! Tool definitions, calls and results, and the [`Toolbox`] port.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub enum EffectClass {
     Read,
     /// Writes; repeating the call with the same key has no further effect.
     IdempotentWrite,
-    /// Writes; a probe can tell whether a call took effect.
+    /// Writes; a probe can determine whether a call took effect.
     ProbeableWrite,
     /// Writes; a call must never be repeated.
     Irreversible,
@@ -48,7 +48,7 @@ impl EffectClass {
         !matches!(self, Self::Pure | Self::Read)
     }
 
-    /// The word used in tool files, rules and metrics.
+    /// Returns the name used in tool files, rules and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pure => "pure",
@@ -63,18 +63,17 @@ impl EffectClass {
 /// A tool as a model sees it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ToolSpec {
-    /// Its name.
     pub name: String,
-    /// What it does, for the model.
+    /// The description that the model is shown.
     pub description: String,
     /// JSON Schema of its arguments.
     pub schema: Arc<Value>,
-    /// What it does to the world.
+    /// The tool's side effects.
     pub effect: EffectClass,
 }
 
 impl ToolSpec {
-    /// The names of the arguments that a call must have.
+    /// Returns the names of the required arguments.
     pub fn required(&self) -> impl Iterator<Item = &str> {
         let names = self.schema.get("required").and_then(Value::as_array);
         names.into_iter().flatten().filter_map(Value::as_str)
@@ -85,7 +84,8 @@ impl ToolSpec {
         !self.effect.writes()
     }
 
-    /// Returns the name and the value of the attribute of a task that is offered this definition. Lessons about it require that.
+    /// Returns the name and value of the attribute that a task has if it is offered this exact tool definition. Lessons
+    /// about the tool require this attribute.
     pub fn attribute(&self) -> (String, String) {
         let schema = self.schema.to_string();
         let digest = Digest::of_parts([&self.name, &self.description, &schema].map(String::as_bytes));
@@ -97,55 +97,55 @@ impl ToolSpec {
     }
 }
 
-/// A tool that a bundle brings.
+/// A tool that a bundle defines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnTool {
-    /// What it does, for the model.
+    /// The description that the model is shown.
     pub description: String,
-    /// Its version, for people.
+    /// The tool's version, for display.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// What it does to the world.
+    /// The tool's side effects.
     pub effect: EffectClass,
     /// JSON Schema of its arguments.
     pub arguments: Arc<Value>,
     /// JSON Schema of its result; without one the result is plain text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Arc<Value>>,
-    /// How it is carried out.
+    /// The tool's implementation.
     pub run: ToolRun,
-    /// How the idempotency key reaches a tool that writes.
+    /// The way in which the idempotency key is passed to a tool that writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<ToolKey>,
-    /// How to find out whether a write took effect.
+    /// The probe that determines whether a write took effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<Probe>,
-    /// How to undo a write.
+    /// The call that undoes a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
-    /// Which of its calls count as the same write.
+    /// The rule for which calls count as the same write.
     #[serde(default, skip_serializing_if = "Repeats::is_default")]
     pub repeats: Repeats,
-    /// What its result looks like if the call succeeded.
+    /// The condition that the result of a successful call satisfies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub success: Option<Success>,
 }
 
-/// Which calls of a tool count as the same write.
+/// The rule for which calls of a tool count as the same write.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Repeats {
-    /// A model's equal calls, unless another write or an edit came between them.
+    /// A model's identical calls are the same write, unless another write or an edit came between them.
     #[default]
     Equal,
-    /// None of one attempt and round.
+    /// Calls within one attempt and round are always separate writes.
     Allowed,
-    /// All calls of a job and its live forks that agree in these arguments.
+    /// All calls of a job and its live forks with equal values for these arguments are the same write.
     Once(Vec<String>),
 }
 
 impl Repeats {
-    /// Returns the setting of a tool's `repeatable` and `once`, or the problem with them.
+    /// Builds the rule from a tool's `repeatable` and `once` settings, or returns an error message if they are invalid.
     pub fn of(is_repeatable: bool, once: &[String], tool: &OwnTool) -> Result<Self, String> {
         let properties = tool.arguments["properties"].as_object();
         let unknown = once
@@ -171,22 +171,24 @@ impl Repeats {
     }
 }
 
-/// A condition on the JSON result of a call, for receivers that report a failure with the status of a success.
+/// A condition on the JSON result of a call, for receivers that report failures with a success status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Success {
     /// JSON pointer to a value of the result, such as `/ok`.
     pub at: String,
-    /// The value of a success. By default any value but `false`, `"false"`, `null`, 0 or an empty one; with `false`, only these or none.
+    /// The value that indicates success. By default, any value except `false`, `"false"`, `null`, 0 or an empty one. If
+    /// set to `false`, only these values or a missing one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is: Option<Value>,
-    /// With `is`, the values that mean that nothing was changed. Any other, such as `pending`, leaves the outcome unknown.
+    /// With `is`, the values that mean that nothing was changed. Any other value, such as `pending`, leaves the outcome
+    /// unknown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<Value>,
 }
 
 impl Success {
-    /// Returns whether a result is that of a success; `None` if it does not say.
+    /// Returns whether a result indicates success, or `None` if it is inconclusive.
     pub fn holds(&self, text: &str) -> Option<bool> {
         let result: Value = serde_json::from_str(text).ok()?;
         let is_no = |value: &Value| {
@@ -201,32 +203,32 @@ impl Success {
     }
 }
 
-/// How the idempotency key reaches a tool and its probe.
+/// The way in which the idempotency key is passed to a tool and its probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ToolKey {
     /// The header of an HTTP tool, or the environment variable of a program.
     pub name: String,
-    /// How long the receiver remembers a key; set for the class `idempotent_write`.
+    /// The time for which the receiver remembers a key; set for the class `idempotent_write`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime: Option<Millis>,
 }
 
-/// A read that tells whether a write took effect. It receives the write's arguments and key.
+/// A read that determines whether a write took effect. It receives the write's arguments and key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// How it runs.
+    /// The probe's implementation.
     pub run: ToolRun,
     /// JSON pointer to the answer within its result; empty for the whole result.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub at: String,
-    /// The longest time that a write may take to become visible once its sender is gone.
+    /// The maximum time that a write may take to become visible after its sender has stopped.
     pub settle: Millis,
 }
 
 /// The call that undoes a write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
-    /// A tool of the same bundle that writes.
+    /// A write tool of the same bundle.
     pub tool: String,
     /// Its arguments, each as `args#/POINTER` or `result#/POINTER` into the call that is undone.
     pub take: BTreeMap<String, String>,
@@ -279,52 +281,53 @@ pub enum WriteOutcome {
     NoEffect(String),
     /// This send did not reach the receiver; another one may succeed.
     NotSent(String),
-    /// The receiver has done nothing, and asks for another try later.
+    /// The receiver did nothing, and requests a retry later.
     Later {
-        /// Its response.
+        /// The receiver's response.
         detail: String,
-        /// The wait that it asks for.
+        /// The delay that the receiver requests.
         wait: Option<Duration>,
     },
-    /// Nothing is known: a timeout, a lost response, a server error, a crash.
+    /// The outcome is unknown, for example after a timeout, a lost response, a server error or a crash.
     Unknown(String),
-    /// Nothing was started, and nothing can be until a person fixes this, such as a missing secret.
+    /// The write was not started, and cannot be until a person fixes this failure, such as a missing secret.
     Blocked(AgentFailure),
-    /// The receiver has done nothing, and needs a person's answer to this question first.
+    /// The receiver did nothing, and first needs a person's answer to this question.
     Asks(String),
 }
 
-/// How a tool of a bundle is carried out.
+/// The implementation of a bundle-defined tool.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ToolRun {
-    /// A program reads the arguments as one JSON object from its input, and writes its result. Exit code 0 is success.
+    /// A program that reads the arguments from stdin as one JSON object, and writes its result. Exit code 0 indicates
+    /// success.
     Program(Program),
     /// An HTTP request.
     Http(HttpCall),
     /// A tool of an MCP server.
     Mcp(McpCall),
-    /// Returns one of these files of skills, which are keyed by `SKILL/PATH`.
+    /// Returns one of these skill files, which are keyed by `SKILL/PATH`.
     SkillText(BTreeMap<String, String>),
-    /// Runs a script of a skill. The program has the limits; its command is made for each call.
+    /// Runs a skill's script. The program supplies the limits, and its command is built for each call.
     SkillScript(Program),
     /// Applies the patch of the job's workspace to this directory.
     ApplyPatch(PathBuf),
-    /// The function of the tool's name in the application that embeds anthill.
+    /// A function that the application embedding anthill has registered under the tool's name.
     Function {
         /// Its timeout, in seconds.
         seconds_max: u32,
     },
 }
 
-/// A tool that is a function. It gets a call's arguments and ID, and does not panic.
+/// A tool that is implemented as a function. It receives a call's arguments and ID, and must not panic.
 pub type ToolFunction = Arc<dyn Fn(Value, ToolCallId) -> BoxFuture<'static, WriteOutcome> + Send + Sync>;
 
 /// The functions of an application, by the names of their tools.
 pub type ToolFunctions = BTreeMap<String, ToolFunction>;
 
 impl ToolRun {
-    /// Returns the program that it starts.
+    /// Returns the program that the tool starts, if any.
     pub fn program(&self) -> Option<&Program> {
         match self {
             Self::Program(program) | Self::SkillScript(program) => Some(program),
@@ -337,7 +340,7 @@ impl ToolRun {
     }
 }
 
-/// Maximum length of a tool's name, which model providers set.
+/// Maximum length of a tool's name, as imposed by model providers.
 pub const TOOL_NAME_CHARS_MAX: usize = 64;
 
 /// Returns whether model providers accept a tool's name.
@@ -349,25 +352,24 @@ pub fn is_tool_name(name: &str) -> bool {
 /// An HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpCall {
-    /// Its address. `{name}` stands for the argument of that name.
+    /// The URL, in which `{name}` is replaced by the argument of that name.
     pub url: String,
-    /// The hosts that may be asked, also when a page leads elsewhere.
+    /// The hosts that may be contacted, including through redirects.
     pub hosts: Vec<String>,
-    /// Headers that hold secrets, each with the place that its value is taken from.
+    /// Headers that contain secrets, each with the source of its value.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, SecretRef>,
-    /// Longest wait, in seconds.
+    /// The timeout, in seconds.
     pub seconds_max: u32,
-    /// Its method.
     #[serde(default, skip_serializing_if = "HttpMethod::is_get")]
     pub method: HttpMethod,
-    /// Whether the body of a write is a form, and not JSON.
+    /// Whether the body of a write is form-encoded instead of JSON.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub form: bool,
 }
 
 impl OwnTool {
-    /// Creates a tool whose result is text, without means of recovery.
+    /// Creates a tool with a plain text result, and without an idempotency key, probe or undo.
     pub fn new(description: &str, effect: EffectClass, arguments: Arc<Value>, run: ToolRun) -> Self {
         Self {
             description: description.to_owned(),
@@ -384,13 +386,13 @@ impl OwnTool {
         }
     }
 
-    /// What it is pinned by: its name, what a model is told of it, and what is carried out, with these files of its bundle.
+    /// Returns the content address that pins the tool: a hash of its name, its whole definition and its bundle's files.
     pub fn address(&self, name: &str, files: &ProgramFiles) -> Digest {
         let told = serde_json::to_vec(self).unwrap_or_default();
         Digest::of_parts([name.as_bytes(), &told, files.address.as_bytes()])
     }
 
-    /// Its longest run, in seconds.
+    /// Returns the maximum duration of a call, in seconds.
     pub fn seconds_max(&self) -> u32 {
         match &self.run {
             ToolRun::Program(program) | ToolRun::SkillScript(program) => program.seconds_max,
@@ -413,7 +415,7 @@ impl OwnTool {
         }
     }
 
-    /// Returns the arguments that its schema describes: all but a person's answers to an MCP server.
+    /// Returns the arguments that the tool's schema describes, which excludes a person's answers to an MCP server.
     pub fn declared<'a>(&self, arguments: &'a Value) -> Cow<'a, Value> {
         let mut arguments = Cow::Borrowed(arguments);
         if matches!(self.run, ToolRun::Mcp(_))
@@ -425,7 +427,7 @@ impl OwnTool {
         arguments
     }
 
-    /// The tool as a model sees it.
+    /// Returns the tool's definition as a model sees it.
     pub fn spec(&self, name: &str) -> ToolSpec {
         ToolSpec {
             name: name.to_owned(),
@@ -436,67 +438,67 @@ impl OwnTool {
     }
 }
 
-/// The tools that the bundle of a job brings, with the files that their programs need.
+/// The tools that a job's bundle defines, with the files that their programs need.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OwnTools {
-    /// By name.
+    /// The tools, by name.
     pub tools: BTreeMap<String, Arc<OwnTool>>,
-    /// The files.
     pub files: Arc<ProgramFiles>,
 }
 
-/// A model's wish to call a tool.
+/// A tool call that a model requests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ToolCall {
-    /// The id that the model gave it; only good for answering that model.
+    /// The ID that the model gave the call. It is meaningful only in replies to that model.
     pub call: String,
     /// The tool's name.
     pub tool: String,
-    /// The arguments.
     pub args: Value,
 }
 
-/// What a tool returned.
+/// The result of a tool call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "independent facts, in a stored format"
 )]
 pub struct ToolOutput {
-    /// Whether it did what was asked; if not, `text` says why.
+    /// Whether the call succeeded. If not, `text` contains the reason.
     pub ok: bool,
-    /// What the model is shown, capped.
+    /// The text that the model is shown, limited in length.
     pub text: String,
-    /// Whether `text` was cut at the cap.
+    /// Whether `text` was truncated to the limit.
     pub truncated: bool,
-    /// The passages in `text` as data, for providers that are no language models.
+    /// The passages in `text` as structured data, for providers that are not language models.
     pub passages: Vec<Passage>,
-    /// Whether nothing is known of what it did, because its answer was lost or did not come in time.
+    /// Whether the outcome is unknown, because the response was lost or timed out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unknown: bool,
-    /// Why no agent can call the tool now, such as a secret that is missing. The job pauses, and the call is made again
-    /// when it goes on; so an output that has this is on no record.
+    /// A job-level failure that prevents every agent from calling the tool, such as a missing secret. The job pauses
+    /// and repeats the call when it resumes, so such an output is never journaled.
     #[serde(skip)]
     pub hindrance: Option<ReasonCode>,
-    /// A question that a person must answer before the call can be made. An output that has this is on no record either.
+    /// A question that a person must answer before the call can be made. Such an output is never journaled.
     #[serde(skip)]
     pub question: Option<String>,
-    /// The changes that the call made to the task's copy of the workspace. They are recorded as a version of their own.
+    /// The changes that the call made to the task's copy of the workspace. They are recorded separately, as an artifact
+    /// version.
     #[serde(skip)]
     pub edit: Option<Box<Blob>>,
-    /// Whether it had such changes, for an agent that is replayed.
+    /// Whether the call changed the workspace. Unlike `edit`, this is available on replay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_edited: bool,
     /// A remark by the runtime, such as that an approver edited the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// Whether it replaces the unknown outcome of the same call, over which an earlier run of its program ended.
+    /// Whether this output replaces the unknown outcome of the same call, which ended an earlier run of the calling
+    /// program.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repeat: bool,
 }
 
 impl ToolOutput {
-    /// A refusal or failure that the model may read and act on.
+    /// Creates the output of a rejected or failed call, which the model may read and act on.
     pub fn failure(text: impl Into<String>) -> Self {
         Self {
             ok: false,
@@ -513,7 +515,7 @@ impl ToolOutput {
         }
     }
 
-    /// A successful result.
+    /// Creates the output of a successful call.
     pub fn success(text: impl Into<String>) -> Self {
         Self {
             ok: true,
@@ -521,7 +523,7 @@ impl ToolOutput {
         }
     }
 
-    /// A call of which it is not known whether it did what was asked.
+    /// Creates the output of a call whose outcome is unknown.
     pub fn unknown(text: impl Into<String>) -> Self {
         Self {
             is_unknown: true,
@@ -529,7 +531,7 @@ impl ToolOutput {
         }
     }
 
-    /// A call that could not be begun.
+    /// Creates the output of a call that could not be started.
     pub fn not_begun(failure: AgentFailure) -> Self {
         Self {
             hindrance: failure.concerns_job.then_some(failure.reason),
@@ -538,53 +540,52 @@ impl ToolOutput {
     }
 }
 
-/// What a task is like, as far as a guard may ask for it.
+/// The properties of a task that a guard can test.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Setting {
-    /// The tenant.
     pub tenant: TenantId,
-    /// The kind of task; `None` where it is not known.
+    /// The kind of task, if known.
     pub scope: Option<ScopePath>,
-    /// Values of the task, the same that triggers of signals may require.
+    /// The task's attributes, which are the same ones that signal triggers may require.
     pub state: BTreeMap<String, String>,
 }
 
-/// For whom a tool runs.
+/// The job, task and resources with which a tool call runs.
 #[derive(Clone)]
 pub struct ToolContext {
-    /// The job.
     pub job_id: JobId,
-    /// The task.
     pub task_id: TaskId,
-    /// The call, which is also the idempotency key.
+    /// The call's ID, which is also its idempotency key.
     pub call_id: ToolCallId,
-    /// What the job may read.
+    /// The inputs that the job may read.
     pub sources: SourcesRef,
     /// The task's copy of the workspace, if the job has one.
     pub workspace: Option<Arc<dyn Workspace>>,
-    /// What the task is like.
+    /// The task's properties, for guards.
     pub setting: Arc<Setting>,
-    /// The tools that its bundle brings.
+    /// The tools that the job's bundle defines.
     pub own: Arc<OwnTools>,
-    /// Whether the output must be whole, as a program needs it. A model is shown the beginning of a long one.
+    /// Whether the output must not be truncated, as a program requires. A model is shown only the start of a long
+    /// output.
     pub needs_whole: bool,
-    /// The span of the call, which programs and servers are told that carry it out.
+    /// The call's trace span, which is propagated to the programs and servers that execute it.
     pub span: Option<TraceParent>,
 }
 
 /// The tools of a node.
 pub trait Toolbox: Send + Sync {
-    /// What there is.
+    /// Returns the definitions of the available tools.
     fn specs(&self) -> Vec<ToolSpec>;
 
-    /// Runs one call. Trouble of any kind is an output with `ok: false`; a tool never fails the runtime. Never runs a
-    /// tool that writes.
+    /// Runs one call. Every failure must be reported as an output with `ok: false`, so that a tool never fails the
+    /// runtime. Must never run a tool that writes.
     fn run(&self, context: ToolContext, call: ToolCall) -> BoxFuture<'_, ToolOutput>;
 
-    /// Sends or probes a call of a bundle's write tool, within the tool's time limit, with `context.call_id` as its key.
+    /// Sends or probes a call of a bundle's write tool, within the tool's time limit, with `context.call_id` as its
+    /// idempotency key.
     ///
-    /// It never retries. Once the future has completed or was dropped, the sender is gone: its connection is closed, or its
-    /// processes are killed.
+    /// It must never retry. Once the future has completed or been dropped, the sender must have stopped: its connection
+    /// is closed, or its processes are killed.
     fn write(&self, context: ToolContext, call: ToolCall, step: WriteStep) -> BoxFuture<'_, WriteOutcome> {
         let _ = (context, step);
         let unsupported = format!("this node cannot run `{}`, because it writes", call.tool);
@@ -593,14 +594,15 @@ pub trait Toolbox: Send + Sync {
         ))))
     }
 
-    /// Opens the files that [`Sources::snapshot`](crate::ports::sources::Sources::snapshot) returned. Blocks.
+    /// Opens a workspace from the blobs that [`Sources::snapshot`](crate::ports::sources::Sources::snapshot) returned.
+    /// This blocks.
     fn workspace(&self, packs: &[Blob], commands: Commands) -> Result<Arc<dyn Workspace>, AgentFailure>;
 }
 
 /// Calls tools of MCP servers.
 pub trait McpClient: Send + Sync {
-    /// Sends one call, unless the tool differs from `locked`. Reaching the server and the call itself may each take the server's
-    /// `seconds_max`. Dropping the future cancels the call.
+    /// Sends one call, unless the server's tool differs from `locked`. Connecting to the server and the call itself may
+    /// each take the server's `seconds_max`. Dropping the future cancels the call.
     fn call<'a>(
         &'a self,
         context: &'a ToolContext,
@@ -610,7 +612,7 @@ pub trait McpClient: Send + Sync {
     ) -> BoxFuture<'a, WriteOutcome>;
 }
 
-/// How many bytes a value has as JSON without white space.
+/// Returns the length of a value's compact JSON encoding, in bytes.
 pub fn json_bytes(value: &Value) -> usize {
     struct Counter(usize);
     impl io::Write for Counter {
@@ -624,12 +626,12 @@ pub fn json_bytes(value: &Value) -> usize {
         }
     }
     let mut counter = Counter(0);
-    // A counter takes everything, and every value is JSON.
+    // This cannot fail: the counter accepts every write, and every value is valid JSON.
     let _ = serde_json::to_writer(&mut counter, value);
     counter.0
 }
 
-/// JSON with the keys of every object in order and no white space: equal values have equal texts.
+/// Serializes a value as JSON with sorted keys and no whitespace, so that equal values produce equal text.
 pub fn canonical_json(value: &Value) -> String {
     let mut out = String::new();
     write_canonical(value, &mut out);

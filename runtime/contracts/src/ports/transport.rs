@@ -1,8 +1,8 @@
-//! Carrying messages between nodes.
+//! The port that transports messages between nodes.
 
-/// Carries messages to the other nodes of a fleet. A message may be lost, doubled or late: the exchange of facts bears all
-/// of that. What arrives is handed to the receiving node under the sender's number, for which the carrier vouches.
+/// Delivers messages to the other nodes of a fleet. A message may be lost, duplicated or delayed; gossip tolerates all
+/// three. An implementation must authenticate the sender, and pass its node number to the receiver with each message.
 pub trait Transport: Send + Sync {
-    /// Takes a message for a node, at most 256 KiB; never waits, and drops what it cannot carry.
+    /// Sends a message of at most 256 KiB to a node. It must never block, and drops a message that it cannot send.
     fn send(&self, to: u64, message: Vec<u8>);
 }

@@ -1,6 +1,7 @@
 //! The ports of a [workspace](crate::job::workspace): its files, and the programs that run in a copy of them.
 //!
-//! Changes travel as blobs that only the implementation reads. All methods block, except [`Workspace::call`].
+//! Changes are passed as blobs that are opaque to all but the implementation. All methods block, except
+//! [`Workspace::call`].
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -22,22 +23,22 @@ pub trait Workspace: Send + Sync {
     /// Returns an independent copy with these changes applied in order.
     fn branch(&self, changes: &[Blob]) -> Result<Arc<dyn Workspace>, AgentFailure>;
 
-    /// Merges a task's own changes to this copy with those of others, line by line.
+    /// Merges a task's `own` changes onto the changes of `others`, line by line. Both are relative to this copy.
     fn rebase(&self, own: &[Blob], others: &[Blob]) -> Result<Rebased, AgentFailure>;
 
-    /// Returns the difference from the job's original files, as `git apply` reads it.
+    /// Returns the diff against the job's original files, in the format of `git apply`.
     fn patch(&self) -> Blob;
 
-    /// Applies that difference to a directory.
+    /// Applies the diff from [`Self::patch`] to a directory.
     fn apply(&self, directory: &Path) -> Result<String, NotApplied>;
 
-    /// Returns the files as they are now, for the tools that read.
+    /// Returns the current files, for read-only tools.
     fn sources(&self) -> SourcesRef;
 
     /// Runs one of the [workspace tools](crate::job::workspace::TOOLS). Dropping the future leaves the copy unchanged.
     fn call(self: Arc<Self>, tool: String, arguments: Value) -> BoxFuture<'static, Called>;
 
-    /// Returns the longest time that a call may take.
+    /// Returns the maximum duration of a call.
     fn time_max(&self) -> Duration;
 
     /// Starts a program with a temporary directory that holds these files. Its changes are discarded.
@@ -49,14 +50,14 @@ pub trait Workspace: Send + Sync {
     ) -> Result<Box<dyn Process>, AgentFailure>;
 }
 
-/// What the programs of a workspace may use.
+/// The permissions and inputs of the programs that run in a workspace.
 #[derive(Clone, Default)]
 pub struct Commands {
     /// The limits and permissions of `bash`, if they are not the defaults.
     pub bash: Option<Program>,
-    /// The directory whose path they run at, and whose installed dependencies they may read.
+    /// The original directory. Programs run at its path, and may read its installed dependencies.
     pub origin: Option<PathBuf>,
-    /// Whether they may read its other ignored files too.
+    /// Whether programs may also read the directory's other ignored files.
     pub reads_ignored: bool,
     /// The job's input.
     pub input: Option<SourcesRef>,
@@ -75,20 +76,20 @@ impl fmt::Debug for Commands {
 pub struct Called {
     /// The text for the agent; an error if the call failed.
     pub text: Result<String, String>,
-    /// The changes that it made, which a failed command can have too.
+    /// The changes that the call made. A failed command can have made changes too.
     pub edit: Option<Blob>,
 }
 
-/// A task's changes on top of those of others.
+/// A task's changes, rebased onto other tasks' changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rebased {
     /// The changes that remain, if any.
     pub changes: Option<Blob>,
-    /// The conflicts, each with its file. Those files are as the others left them.
+    /// The conflicts, each with its file. These files keep the other tasks' version.
     pub conflicts: Vec<String>,
 }
 
-/// Failed to apply a patch.
+/// A failure to apply a patch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NotApplied {
     /// Nothing was changed.
@@ -100,12 +101,12 @@ pub enum NotApplied {
 /// A temporary directory, which is removed when this is dropped.
 pub type WorkDirectory = Box<dyn AsRef<Path> + Send + Sync>;
 
-/// A copy as its programs see it, in namespaces of their own. No path contains a link.
+/// A workspace copy as its programs see it, in their own namespaces. No path contains a symlink.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct View {
     /// The copy, which receives all changes.
     pub files: PathBuf,
-    /// A directory on the same file system for what else lasts between commands.
+    /// A directory on the same file system for other state that persists between commands.
     pub state: PathBuf,
     /// The path at which programs find the copy.
     pub path: PathBuf,
@@ -113,14 +114,14 @@ pub struct View {
     pub mask: Option<PathBuf>,
 }
 
-/// What programs lack without a [`View`].
+/// A description of the limitations of programs that run without a [`View`].
 pub const WITHOUT_VIEW: &str = "commands run in a copy at another path, without loopback, local sockets or `/dev/shm`; of ignored \
     directories they see only `.venv` and `node_modules`, read-only";
 
-/// Failed to start a program in a view.
+/// A failure to start a program in a view.
 #[derive(Debug)]
 pub enum StartError {
-    /// The view cannot be made, for this reason.
+    /// The view cannot be created, for this reason.
     NoView(String),
     /// The program would not start without a view either.
     Failed(AgentFailure),
@@ -147,13 +148,13 @@ impl From<StartError> for AgentFailure {
 
 /// Starts programs in copies of a workspace.
 pub trait WorkspacePrograms: Send + Sync {
-    /// Creates an empty directory that no program can reach unless it is started in it.
+    /// Creates an empty directory that only programs started in it can access.
     fn directory(&self) -> Result<WorkDirectory, AgentFailure>;
 
-    /// Whether this machine keeps a program away from other files and from the network.
+    /// Whether this machine can isolate the program from other files and from the network.
     fn confines(&self, program: &Program) -> bool;
 
-    /// Starts a program that may read and change this directory, whose path is in its environment.
+    /// Starts a program that may read and change `directory`. The directory's path is passed in its environment.
     fn start_in(
         &self,
         directory: &Path,
@@ -162,7 +163,7 @@ pub trait WorkspacePrograms: Send + Sync {
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure>;
 
-    /// Starts a program in a view, whose path is in its environment.
+    /// Starts a program in a view. The view's path is passed in its environment.
     fn start_in_view(
         &self,
         _: &View,

@@ -1,8 +1,8 @@
-//! Bundles on their way to a daemon, and what a tenant may push.
+//! Packs bundles for upload to a daemon, and restricts what a tenant may push.
 //!
-//! An archive is read in memory and unpacked nowhere: a bundle is a few files of words and schemas. What could reach the
-//! machine is for bundles alone whose folder the operator has listed: programs, secrets that lie there, private networks, and
-//! native parts that others have registered.
+//! Archives are read in memory and never unpacked to disk, since a bundle is only a few prompts and schemas. Features
+//! that can access the host are limited to bundles whose directory the operator has listed: programs, local secrets,
+//! private networks, and native components registered by an application.
 
 use std::collections::BTreeMap;
 use std::io::{self, Cursor};
@@ -27,22 +27,22 @@ use tar::{Builder, EntryType, Header};
 use super::files::{files_of, name_of, parts};
 use super::{demand_flawless, known, own_natives, read_files};
 
-/// What to do about a part that a tenant may not bring.
+/// The remedy shown when a pushed bundle uses an operator-only feature.
 const REMEDY: &str = "remove it, or ask the operator to list the bundle's directory in `serve.bundles`";
 
-/// Maximum unpacked size of an archive, which is held in memory. It equals the limit on the request.
+/// Maximum unpacked size of an archive, which is held in memory. It equals the request size limit.
 const BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Maximum number of files: as many as an uncompressed tar archive of that size can hold.
 const FILES_MAX: usize = 4096;
 
-/// Packs the files of a bundle's folder.
+/// Packs a bundle directory into a tar archive.
 pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {
     let mut files = files_of(dir)?;
     let whole = pack_files(dir, files.clone())?;
     let layout = Layout::of(&files);
     let count = files.len();
-    // The skills of a coding assistant must not keep its agents from being pushed.
+    // A coding assistant's skills must not prevent its agents from being pushed.
     let foreign = &SKILL_FOLDERS[usize::from(layout.has_parts())..];
     files.retain(|path, _| {
         layout.is_role_file(path) || !foreign.iter().any(|folder| Path::new(path).starts_with(folder))
@@ -81,7 +81,7 @@ pub(crate) fn packed(files: &Files) -> io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-/// The bundle of an archive, as far as a tenant may push it.
+/// Reads a bundle from an archive, rejecting features that a tenant may not push.
 pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
     let (wrapper, files) = unpacked(archive).map_err(|error| match error {
         StoreError::Invalid { detail } => UserError::new(
@@ -92,7 +92,7 @@ pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
     })?;
     let known = Known {
         natives: own_natives().names(),
-        // None is taken, whether the machine has it or not.
+        // Programs are rejected whether or not they are installed.
         has_program: None,
         ..known()
     };
@@ -105,7 +105,7 @@ pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
     Ok(reading.bundle)
 }
 
-/// Returns the directory that wraps an archive, if one does, and the files that would be read from the unpacked directory.
+/// Returns the archive's wrapping directory, if any, and the files that would be read from the unpacked directory.
 fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
     let invalid = |detail: String| StoreError::Invalid { detail };
     let limits = ArchiveLimits {
@@ -127,7 +127,7 @@ fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
         found = inside.collect();
     }
     let layout = Layout::of(&found);
-    // A link in the place of a directory must be reported, not ignored.
+    // A symbolic link that replaces a directory must be reported, not ignored.
     found.retain(|path, _| {
         layout.contains(path) || PART_FOLDERS.contains(&path.as_str()) || parts::is_candidate(layout, path)
     });
@@ -166,7 +166,7 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// What of a bundle only the operator may bring.
+/// Returns a violation for each use of an operator-only feature.
 fn reserved(bundle: &Bundle) -> Vec<Flaw> {
     let roles = bundle.roles.iter().filter(|(_, role)| runs_program(role));
     let roles = roles.map(|(name, _)| (format!("roles/{name}.md"), "it runs a program"));
@@ -199,9 +199,9 @@ fn runs_program(role: &RoleSpec) -> bool {
     matches!(role.run, Run::Program(_)) || role.checks.iter().any(is_program)
 }
 
-/// How a tool could reach the daemon's machine, or what lies beside it; nothing where it could not.
+/// Describes how a tool could access the daemon's host or its private network, or returns `None` if it cannot.
 fn reach_of(run: &ToolRun) -> Option<&'static str> {
-    // A name stands for a private address only if the operator allows that.
+    // A domain name may resolve to a private address only if the operator allows it.
     let has_name = |host: &String| {
         let url = page_url::filled(&format!("https://{host}/"), &Map::new());
         url.is_ok_and(|url| url.domain().is_some())

@@ -37,23 +37,24 @@ const ENTRIES_MAX: usize = 20_000;
 
 /// The paths found in a bundle's directory.
 struct Listing<'a> {
-    /// The directory as the user named it.
+    /// The directory as the user specified it.
     given: &'a Path,
-    /// The same without links.
+    /// The canonical path of the directory.
     root: PathBuf,
-    /// The location of each file, or why it cannot be read. That is an error only if the file belongs to the bundle.
+    /// The location of each file, or the reason it cannot be read. An unreadable file is an error only if it belongs to
+    /// the bundle.
     found: BTreeMap<String, Result<PathBuf, UserError>>,
     entries: usize,
 }
 
-/// How much of a directory to list.
+/// The extent of a directory listing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope {
-    /// The files directly in it.
+    /// Only the files directly in the directory.
     Files,
-    /// Every file below it.
+    /// All files, recursively.
     Tree,
-    /// The same without installed packages.
+    /// Like `Tree`, but skips `node_modules`.
     Search,
 }
 
@@ -66,7 +67,8 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
     Ok(files)
 }
 
-/// Returns the same, and a warning for each file of a skill that is left out. The bundle's roles may not need it.
+/// Like [`files_of`], but also returns a warning for each omitted skill file. Omissions are not errors, because the
+/// bundle's roles may not need those files.
 pub(super) fn files_and_omissions(path: &Path) -> Result<(Files, Vec<Flaw>), UserError> {
     let mut omitted = Vec::new();
     let mut files = own_files(path, &mut omitted)?;
@@ -78,7 +80,7 @@ pub(super) fn files_and_omissions(path: &Path) -> Result<(Files, Vec<Flaw>), Use
     if path.is_dir() {
         Listing::of(path)?.read_skills(&SKILL_FOLDERS, &mut files, &mut omitted);
     }
-    // An agent such as `PROJECT/.claude/agents/reviewer.md` has the skills and the locked servers of its project.
+    // An agent such as `PROJECT/.claude/agents/reviewer.md` inherits the skills and locked MCP servers of its project.
     if let Some(project) = project {
         Listing::of(project)?.read_skills(&SKILL_FOLDERS[1..], &mut files, &mut omitted);
         if project.join(LOCK).is_file() && !files.contains_key(LOCK) {
@@ -189,7 +191,8 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// Reads the skills in these folders. Instructions come first, and then small files, so that a large skill displaces no other.
+    /// Reads the skills in `folders`. `SKILL.md` files are read first and the rest by ascending size, so that a large
+    /// skill cannot displace others.
     fn read_skills(mut self, folders: &[&str], files: &mut Files, omitted: &mut Vec<Flaw>) {
         for folder in folders {
             if let Err(error) = self.add(
@@ -246,7 +249,7 @@ impl<'a> Listing<'a> {
 
     /// Lists only as much of the directory as its layout requires.
     fn list(&mut self) -> Result<Layout, UserError> {
-        // The manifest holds nothing private, so it may link anywhere.
+        // The manifest contains nothing private, so it may be a link to anywhere.
         let manifest = self.root.join(MANIFEST);
         if manifest.is_file() {
             self.found.insert(MANIFEST.to_owned(), Ok(manifest));
@@ -254,14 +257,14 @@ impl<'a> Listing<'a> {
         for name in [POLICY, LOCK, SERVERS, ROLES, TOOLS] {
             self.add(name, Scope::Files)?;
         }
-        // Docker creates a directory for a missing mount. That must not pass for a bundle without rules.
+        // Docker creates a directory for a missing mount. That must not be mistaken for a bundle without a policy.
         if fs::metadata(self.root.join(POLICY)).is_ok_and(|policy| !policy.is_file()) {
             return Err(invalid(&self.given.join(POLICY), &"expected a regular file"));
         }
         let has_roles = self.layout().uses_roles_folder()
             && self.found.keys().any(|name| self.layout().is_role_file(name));
         if !has_roles {
-            // The search below counts these entries.
+            // The search below counts these entries again.
             let entries = self.entries;
             self.add_children("", Scope::Files, &mut vec![self.root.clone()])?;
             self.add("agents", Scope::Search)?;
@@ -308,7 +311,7 @@ impl<'a> Listing<'a> {
         self.add_target(name, target, scope, &mut Vec::new())
     }
 
-    /// Lists what a path resolves to. `open` holds the directories that enclose it.
+    /// Lists the resolved `target` of a path. `open` is the stack of enclosing directories.
     fn add_target(
         &mut self,
         name: &str,
@@ -381,7 +384,8 @@ impl<'a> Listing<'a> {
         Ok(())
     }
 
-    /// Returns the location of a path without links, unless they lead out of the bundle.
+    /// Canonicalizes a path in the bundle. Fails if a link leads outside the bundle or to a hidden file that may not be
+    /// read.
     fn resolve(&self, name: &str) -> io::Result<PathBuf> {
         let target = self.root.join(name).canonicalize();
         let target = target.map_err(|error| io::Error::other(format!("broken symbolic link: {error}")))?;
@@ -399,7 +403,7 @@ impl<'a> Listing<'a> {
         let is_hidden =
             parts.any(|part| part.starts_with('.') && !part.starts_with("..") && !is_servers(&part));
         let is_markdown = target.extension().is_some_and(|ending| ending == "md");
-        // Every file of a program or a skill is read, and of agents only the Markdown.
+        // All files of programs and skills are read, but only the Markdown files of agents.
         let may_be_hidden = match name.split('/').next() {
             Some(PROGRAMS | SERVERS) => false,
             _ if is_of_skills(name) => inside
@@ -414,7 +418,7 @@ impl<'a> Listing<'a> {
         Ok(target)
     }
 
-    /// Records that a path cannot be read. A directory counts as if it held a role.
+    /// Records that a path cannot be read. An unreadable directory is treated as if it contained a role.
     fn reject(&mut self, name: &str, cause: &dyn Display) {
         let error = invalid(&self.given.join(name), cause);
         let path = self.root.join(name);

@@ -12,10 +12,10 @@ use anthill_postgres::DatabaseUrl;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The shortest and the longest lease, in milliseconds.
+/// The allowed lease durations, in milliseconds.
 const LEASES_MS: std::ops::RangeInclusive<u64> = 2_000..=600_000;
 
-/// The longest name, in bytes.
+/// Maximum length of a node name.
 const NAME_BYTES_MAX: usize = 100;
 
 /// Settings of a node in a cluster. They apply when the daemon is started with `--store`.
@@ -45,7 +45,8 @@ impl ClusterConfig {
     /// The variable that holds the URL of the database. `ANTHILL_STORE_FILE` may name a file that holds it.
     pub const STORE_VARIABLE: &'static str = "ANTHILL_STORE";
 
-    /// Parses the URL of a flag, or else that of the environment, if there is one. `libpq`'s variables complete it.
+    /// Parses the database URL from `flag`, or else from the environment. Missing parts are filled in from the `libpq`
+    /// variables.
     pub fn store_of(flag: Option<&str>) -> Result<Option<DatabaseUrl>, UserError> {
         let environment = super::environment();
         let variables: BTreeMap<String, String> = environment
@@ -71,7 +72,7 @@ impl ClusterConfig {
         ))
     }
 
-    /// Returns the name of the node that has this data directory.
+    /// Returns the configured node name, or derives one from the host name and `data_dir`.
     pub fn node_name(&self, data_dir: &Path) -> String {
         self.name.clone().unwrap_or_else(|| {
             let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| "node".to_owned());

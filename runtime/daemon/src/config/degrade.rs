@@ -1,4 +1,4 @@
-//! `[serve.degrade]`: when a daemon goes on with less by itself.
+//! `[serve.degrade]`: the thresholds for automatic degradation.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -31,7 +31,7 @@ impl Default for DegradeConfig {
 }
 
 impl DegradeConfig {
-    /// The rule that it makes.
+    /// Converts the settings to a degradation rule.
     pub fn rule(&self) -> DegradeRule {
         DegradeRule {
             queue_age: self.queue_age.map(Millis::duration),
@@ -40,7 +40,7 @@ impl DegradeConfig {
         }
     }
 
-    /// Refuses limits that are always reached, or never.
+    /// Rejects thresholds that would always or never be reached.
     pub(super) fn check(&self) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::SPEC_VALUE, message));
         if self.queue_age == Some(Millis(0)) {

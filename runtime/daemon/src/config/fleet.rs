@@ -1,7 +1,7 @@
-//! `[fleet]`: where a node takes links of its fleet, and where it finds the other nodes.
+//! `[fleet]`: the addresses at which a node accepts fleet connections and finds its peers.
 //!
-//! All of it may be missing: `anthill node ca init` and `join` keep an address in the data directory, so that several nodes
-//! of one machine need no configuration. What stands here goes above that.
+//! All settings are optional: `anthill node ca init` and `join` store an address in the data directory, so that several
+//! nodes on one machine need no configuration. These settings override the stored address.
 
 use std::net::SocketAddr;
 
@@ -23,10 +23,10 @@ pub struct FleetConfig {
 }
 
 impl FleetConfig {
-    /// Where links are taken if nothing else was said.
+    /// The default listen address for fleet connections.
     pub const LISTEN: &'static str = "127.0.0.1:7702";
 
-    /// Refuses addresses at which no node could be reached.
+    /// Rejects malformed or unreachable addresses.
     pub(super) fn check(&self) -> Result<(), UserError> {
         let refused = |key: &str, address: &str, expected: &str| {
             let message = format!("invalid `fleet.{key}` `{address}`: {expected}");
@@ -49,7 +49,7 @@ impl FleetConfig {
     }
 }
 
-/// Reads where a node is reached by others, `HOST:PORT`.
+/// Parses a `HOST:PORT` address that other nodes can connect to.
 pub fn reachable(text: &str) -> Result<String, String> {
     if is_host_and_port(text) && !is_unspecified_address(text) {
         return Ok(text.to_owned());
@@ -58,7 +58,7 @@ pub fn reachable(text: &str) -> Result<String, String> {
     Err(expected.to_owned())
 }
 
-/// Whether a text is a host, by its name or its address, and a port.
+/// Whether `text` has the form `HOST:PORT`, with a host name or an IP address.
 fn is_host_and_port(text: &str) -> bool {
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || ".-_".contains(letter);
     let is_named = text.split_once(':').is_some_and(|(host, port)| {
@@ -67,7 +67,7 @@ fn is_host_and_port(text: &str) -> bool {
     is_named || text.parse::<SocketAddr>().is_ok()
 }
 
-/// Whether it stands for every address of a machine, as `0.0.0.0` does.
+/// Whether `text` is a wildcard address such as `0.0.0.0`.
 fn is_unspecified_address(text: &str) -> bool {
     let address = text.parse::<SocketAddr>();
     address.is_ok_and(|address| address.ip().is_unspecified())

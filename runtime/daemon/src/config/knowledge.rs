@@ -1,4 +1,4 @@
-//! `[knowledge]`: how much a run is shown, how new advice is tried out, and how long evidence counts.
+//! `[knowledge]`: how many signals a run is shown, how new ones are tested, and how fast evidence decays.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -12,10 +12,11 @@ use anthill_signals::params::Params;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Shortest half-life of evidence.
+/// Minimum half-life of evidence.
 const HALF_LIFE_MS_MIN: u64 = 60_000;
 
-/// Shortest time for which receipts are kept: a run whose receipt is gone teaches nothing, and jobs wait for people overnight.
+/// Minimum retention period of receipts. Nothing is learned from a run whose receipt has expired, and jobs may wait
+/// overnight for a person.
 const RECEIPTS_KEPT_MS_MIN: u64 = 24 * 60 * 60 * 1000;
 
 /// Settings for learning and using knowledge.
@@ -79,7 +80,7 @@ const fn consolidate_every() -> Millis {
 }
 
 impl ReflectionConfig {
-    /// Returns the budget of a job, with the defaults.
+    /// Returns the budget of each job, with defaults applied.
     pub fn budget(&self) -> Limits {
         Limits {
             tokens_out: self.budget.tokens_out.or(Some(2000)),
@@ -112,7 +113,7 @@ impl Default for KnowledgeConfig {
 }
 
 impl KnowledgeConfig {
-    /// Refuses values that no run could be made with.
+    /// Rejects out-of-range and inconsistent values.
     pub(super) fn check(&self) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::SPEC_VALUE, message));
         if self.slots_max > SIGNALS_SHOWN_MAX {
@@ -178,7 +179,7 @@ impl KnowledgeConfig {
         self.mask.iter().map(compile).collect()
     }
 
-    /// The numbers of the layer with these above them.
+    /// Returns the knowledge layer's default parameters, overridden by these settings.
     pub fn params(&self) -> Params {
         let usual = Params::default();
         Params {

@@ -18,7 +18,7 @@ pub struct Listed {
     pub path: PathBuf,
     /// The tenants that may use it; `None` for all.
     pub tenants: Option<BTreeSet<TenantId>>,
-    /// Its absolute path without symbolic links, as of when the configuration was read.
+    /// The absolute path without symbolic links, resolved when the configuration was read.
     #[serde(skip)]
     pub resolved: PathBuf,
 }
@@ -45,14 +45,14 @@ struct ListedTable {
 }
 
 impl Listed {
-    /// Whether a tenant may use it.
+    /// Whether `tenant` may use the directory.
     pub fn is_for(&self, tenant: &TenantId) -> bool {
         self.tenants
             .as_ref()
             .is_none_or(|tenants| tenants.contains(tenant))
     }
 
-    /// Whether it contains another entry's directory, and so opens that to a tenant that the other does not name.
+    /// Whether this directory contains `inner` and thereby exposes it to a tenant that `inner` does not allow.
     pub(super) fn exposes(&self, inner: &Self) -> bool {
         let is_wider = match &self.tenants {
             Some(tenants) => !tenants.iter().all(|tenant| inner.is_for(tenant)),
@@ -61,7 +61,7 @@ impl Listed {
         is_wider && inner.resolved != self.resolved && inner.resolved.starts_with(&self.resolved)
     }
 
-    /// Resolves a relative path against the directory of the configuration file. Blocks on the disk.
+    /// Resolves a relative path against the directory of the configuration file. Performs blocking I/O.
     pub(super) fn place(&mut self, folder: &Path) {
         self.path = folder.join(&self.path);
         let resolved = self
@@ -82,7 +82,7 @@ impl From<PathBuf> for Listed {
     }
 }
 
-// Not derived: an untagged enum would hide which key of a table is wrong.
+// Not derived, because an untagged enum's error would not name the invalid key of a table.
 impl<'de> Deserialize<'de> for Listed {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(match deserializer.deserialize_any(WrittenVisitor)? {

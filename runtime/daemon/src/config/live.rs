@@ -4,22 +4,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::ServeConfig;
 
-/// What `[serve]` says now. Clones are the same.
+/// A shared handle to the current `[serve]` settings, which a reload replaces.
 #[derive(Debug, Clone)]
 pub struct LiveConfig(Arc<Mutex<Arc<ServeConfig>>>);
 
 impl LiveConfig {
-    /// As a daemon begins.
     pub fn new(config: ServeConfig) -> Self {
         Self(Arc::new(Mutex::new(Arc::new(config))))
     }
 
-    /// What holds now.
+    /// Returns the current settings.
     pub fn now(&self) -> Arc<ServeConfig> {
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Lets another one hold.
+    /// Replaces the settings for all clones of this handle.
     pub fn set(&self, config: ServeConfig) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
     }

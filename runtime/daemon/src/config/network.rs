@@ -5,7 +5,7 @@ use reqwest::Url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The reach of HTTP tools, MCP servers and webhooks.
+/// Network access for HTTP tools, MCP servers and webhooks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NetworkConfig {
@@ -16,7 +16,7 @@ pub struct NetworkConfig {
 }
 
 impl NetworkConfig {
-    /// Returns the rules. An invalid entry allows nothing, and an invalid proxy fails each request.
+    /// Builds the network rules. An invalid entry allows nothing, and an invalid proxy makes each request fail.
     pub fn rules(&self) -> NetworkRules {
         let mut rules = NetworkRules::default();
         for entry in &self.private {
@@ -40,7 +40,7 @@ impl NetworkConfig {
                 .allow(entry)
                 .map_err(|why| format!("invalid `network.private` entry {why}"))?;
         }
-        // A command that only talks to the daemon need not have the variable.
+        // Skip `env:` proxies: a command that only talks to the daemon may not have the variable.
         self.proxy
             .iter()
             .filter(|proxy| !proxy.starts_with("env:"))
@@ -48,7 +48,7 @@ impl NetworkConfig {
     }
 }
 
-/// An error does not repeat the text, which may have a password.
+/// Parses a proxy URL. The error omits `text`, which may contain a password.
 fn proxy_at(text: &str) -> Result<Url, String> {
     let scheme = if text.contains("://") { "" } else { "http://" };
     Url::parse(&format!("{scheme}{text}"))

@@ -1,7 +1,7 @@
-//! `[serve.oidc]`: identity providers whose tokens are accepted, and what their claims stand for.
+//! `[serve.oidc]`: the identity providers whose tokens are accepted, and the mapping of their claims.
 //!
-//! A token says who calls, and this table what that caller may do: a claim that is not named here gives no right. Rules
-//! in a language of their own were rejected, because a wrong one would let callers in silently.
+//! A token identifies the caller, and this table determines the caller's permissions: a claim that is not listed here
+//! grants nothing. There is no rule language, because a wrong rule would silently grant access.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,11 @@ use anthill_contracts::secret::SecretRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Google rejects the scope `offline_access`, and issues a refresh token for parameters of its own.
+/// Google's issuer URL. Google rejects the `offline_access` scope and uses its own parameters to request a refresh
+/// token.
 const GOOGLE: &str = "https://accounts.google.com";
 
-/// The parameters of an authorization request that the console depends on.
+/// The authorization request parameters that the console depends on, which cannot be configured.
 const MANAGED_PARAMETERS: [&str; 9] = [
     "client_id",
     "code_challenge",
@@ -78,7 +79,7 @@ pub struct OidcConfig {
     pub authorization_params: BTreeMap<String, String>,
 }
 
-/// Refuses providers whose tokens could not be trusted or told apart.
+/// Rejects providers whose tokens could not be trusted or distinguished from another provider's.
 pub(super) fn check(providers: &BTreeMap<String, OidcConfig>) -> Result<(), UserError> {
     let mut issuers = BTreeSet::new();
     for (name, provider) in providers {
@@ -118,7 +119,7 @@ impl OidcConfig {
         self.scopes.iter().filter(is_accepted).cloned().collect()
     }
 
-    /// Returns the further parameters of the console's authorization request.
+    /// Returns the additional parameters of the console's authorization request.
     pub(crate) fn sign_in_parameters(&self) -> BTreeMap<String, String> {
         let mut parameters = self.authorization_params.clone();
         if self.issuer == GOOGLE {
@@ -131,7 +132,7 @@ impl OidcConfig {
         parameters
     }
 
-    /// Returns why the settings do not determine a user's tenant, if they do not.
+    /// Returns an error message if the settings do not determine a user's tenant unambiguously.
     fn tenant_conflict(&self) -> Option<&'static str> {
         let all_tenants = self.all_tenants.as_ref();
         if self.tenant.is_some() == self.tenant_claim.is_some() {

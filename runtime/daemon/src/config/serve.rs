@@ -1,7 +1,7 @@
-//! `[serve]`: where a daemon listens, how much it takes on, and what callers from elsewhere may name.
+//! `[serve]`: the daemon's listen address, its limits, and the resources that remote callers may use.
 //!
-//! A caller names a folder or a bundle by a word of these tables and never by a path: what lies beside them on the
-//! machine stays out of reach, however a path is written.
+//! Callers refer to a folder or bundle by its key in these tables, never by path, so no path traversal can reach other
+//! files on the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,22 +20,21 @@ use super::{
     DegradeConfig, KeepConfig, Listed, OidcConfig, TenantConfig, TriggerConfig, WebhookConfig, oidc,
 };
 
-/// The word that stands for no address.
+/// The value of `listen` that disables the TCP listener.
 const OFF: &str = "off";
 
-/// Where callers are answered if nothing else was said.
 const LISTEN: &str = "127.0.0.1:7700";
 
-/// The first part of what uploads are called, which is no name for a folder.
+/// The prefix of upload paths, which is therefore reserved as a folder name.
 const UPLOADS: &str = UploadFolder::NAME;
 
-/// Most jobs that may be allowed at once.
+/// The largest valid value of `jobs_max`.
 const JOBS_MAX: usize = anthill_supervisors::tenant::JOBS_MAX;
 
-/// Most connections that may be allowed at once.
+/// The largest valid value of `connections_max`.
 const CONNECTIONS_MAX: usize = 100_000;
 
-/// Most requests of one caller a second that may be allowed.
+/// The largest valid value of `requests_per_second_max`.
 const REQUESTS_MAX: usize = 1_000_000;
 
 /// Listen address and limits of the daemon, and the resources that remote callers may use.
@@ -131,7 +130,7 @@ impl Default for ServeConfig {
 }
 
 impl ServeConfig {
-    /// The address to listen at; `None` where the socket is enough.
+    /// Returns the TCP listen address, or `None` if only the Unix socket is served.
     pub fn socket(&self) -> Result<Option<SocketAddr>, UserError> {
         let listen = self.listen.as_deref().unwrap_or(LISTEN);
         if listen == OFF {
@@ -152,7 +151,7 @@ impl ServeConfig {
         ))
     }
 
-    /// Returns `url` in its normal form without a final slash, or else the daemon's own address.
+    /// Returns the normalized `url`, or else the daemon's address `own`, without a trailing slash.
     pub fn url_or(&self, own: Option<&str>) -> Option<String> {
         let url = self.url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
         url.as_ref()
@@ -161,7 +160,7 @@ impl ServeConfig {
             .map(|url| url.trim_end_matches('/').to_owned())
     }
 
-    /// Takes relative paths from the folder of the file.
+    /// Resolves relative paths against the directory of the configuration file.
     pub(super) fn place(&mut self, folder: &Path) {
         let tls = self.tls.iter_mut();
         let tls = tls.flat_map(|files| [&mut files.certificate, &mut files.key]);
@@ -173,7 +172,7 @@ impl ServeConfig {
         }
     }
 
-    /// Returns all folders and bundles, each with its key in the file.
+    /// Returns all folder and bundle entries with their configuration keys.
     fn entries(&self) -> impl Iterator<Item = (String, &Listed)> {
         let tables = [("folders", &self.folders), ("bundles", &self.bundles)];
         tables.into_iter().flat_map(|(table, entries)| {
@@ -182,8 +181,8 @@ impl ServeConfig {
         })
     }
 
-    /// Returns a warning about the entries that name no tenants, if there are several tenants: these, and those that the
-    /// configuration names or admits.
+    /// Returns a warning if there are several tenants and some entries are open to all of them. Counts `tenants` and
+    /// the tenants that the configuration names or admits through OIDC.
     pub fn open_entries_warning(&self, mut tenants: BTreeSet<TenantId>) -> Option<String> {
         tenants.extend(self.tenants.keys().cloned());
         tenants.extend(
@@ -205,7 +204,7 @@ impl ServeConfig {
         })
     }
 
-    /// Rejects a list of tenants that would not have the effect that it suggests.
+    /// Rejects a tenant list that is empty, or that an enclosing folder would bypass.
     fn check_access(&self) -> Result<(), UserError> {
         for (key, entry) in self.entries() {
             let why = if entry.tenants.as_ref().is_some_and(BTreeSet::is_empty) {
@@ -226,7 +225,7 @@ impl ServeConfig {
         Ok(())
     }
 
-    /// Refuses values with which no daemon could work.
+    /// Rejects out-of-range and inconsistent values.
     pub(super) fn check(&self) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::SPEC_VALUE, message));
         for (key, value, max) in [
@@ -281,7 +280,7 @@ impl ServeConfig {
     }
 }
 
-/// Whether paths can be appended to a URL, and its own path is safe in a cookie and a page.
+/// Whether `text` is a URL to which paths can be appended, and whose path is safe to embed in a cookie or HTML page.
 fn is_base_url(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
     reqwest::Url::parse(text).is_ok_and(|url| {

@@ -1,5 +1,5 @@
-//! `[serve.tenants]`, `[serve.at_once]`, `[serve.budget]` and `[serve.keep]`: how a daemon shares out what it has, and for how
-//! long it keeps what jobs leave.
+//! `[serve.tenants]`, `[serve.at_once]`, `[serve.budget]` and `[serve.keep]`: tenant limits, concurrency limits,
+//! budgets and retention periods.
 
 use anthill_actors::gate::models;
 use anthill_contracts::codes;
@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::ServeConfig;
 
-/// Most agents that may be allowed at once.
+/// The largest valid value of `serve.agents_max`.
 const AGENTS_MAX: usize = 100_000;
 
-/// Highest weight of a tenant.
+/// Maximum weight of a tenant.
 const WEIGHT_MAX: u32 = 1000;
 
 /// Limits of a tenant. Tenants that are not listed use the defaults.
@@ -61,7 +61,7 @@ impl Default for TenantConfig {
 }
 
 impl TenantConfig {
-    /// Whether its jobs may use a model.
+    /// Whether the tenant's jobs may use `model`.
     pub fn allows(&self, model: &ModelName) -> bool {
         models::allows(&self.models, model)
     }
@@ -94,12 +94,12 @@ impl Default for KeepConfig {
 }
 
 impl ServeConfig {
-    /// What a tenant may do.
+    /// Returns the limits of `tenant`, or the defaults if it is not listed.
     pub fn tenant(&self, tenant: &TenantId) -> TenantConfig {
         self.tenants.get(tenant).cloned().unwrap_or_default()
     }
 
-    /// Refuses shares with which no daemon could work.
+    /// Rejects invalid concurrency limits, weights, model lists and budgets.
     pub(super) fn check_shares(&self) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::SPEC_VALUE, message));
         if !(1..=AGENTS_MAX).contains(&self.agents_max) {
@@ -154,7 +154,7 @@ impl ServeConfig {
     }
 }
 
-/// Refuses limits on what is not counted over several jobs.
+/// Rejects limits on dimensions that are not tracked across jobs.
 fn check_budget(place: &str, budget: &PeriodLimits) -> Result<(), UserError> {
     let is_counted = |dimension: &Dimension| {
         matches!(

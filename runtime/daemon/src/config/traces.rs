@@ -1,7 +1,7 @@
-//! `[telemetry.traces]`: the collector that is told of jobs, tasks and steps.
+//! `[telemetry.traces]`: the collector that receives the spans of jobs, tasks and steps.
 //!
-//! The standard variables of OpenTelemetry override the file; see [`variables`]. Headers usually hold a collector's key, so
-//! they are read from the environment only.
+//! The standard OpenTelemetry variables override the file; see [`variables`]. Headers usually contain the collector's
+//! API key, so they are read only from the environment.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -17,7 +17,7 @@ mod variables;
 use variables::{Destination, Variables};
 pub use variables::{ExportOptions, Sampler};
 
-/// The path of traces below a collector's base URL.
+/// The path of the traces endpoint, relative to a collector's base URL.
 const PATH: &str = "/v1/traces";
 
 /// Destination and content of exported traces.
@@ -34,7 +34,7 @@ pub struct TracesConfig {
 }
 
 impl TracesConfig {
-    /// Applies the variables of this process.
+    /// Applies this process's environment variables.
     pub(super) fn apply_environment(&mut self) {
         self.apply(&key_from_environment);
     }
@@ -60,13 +60,13 @@ impl TracesConfig {
             return Ok(None);
         };
         let mut url = variables::http_url(endpoint).ok_or_else(|| {
-            // The address may hold a password.
+            // Omit the address from the message, because it may contain a password.
             let message =
                 "invalid `telemetry.traces.endpoint`: expected a collector such as `http://127.0.0.1:4318`";
             UserError::new(&codes::SPEC_VALUE, message)
         })?;
         if !self.options.is_exact_url {
-            // Many guides put the whole address where the standard expects a base.
+            // Many guides give the full URL although the standard expects a base URL.
             let base = url.path().trim_end_matches('/');
             url.set_path(&format!("{}{PATH}", base.strip_suffix(PATH).unwrap_or(base)));
         }
@@ -74,7 +74,7 @@ impl TracesConfig {
     }
 }
 
-/// The span that has started this process, where its environment names one in the form of the standard.
+/// Returns this process's parent span, if the environment specifies one in W3C Trace Context format.
 pub fn traceparent() -> Option<TraceParent> {
     key_from_environment(TRACEPARENT_VARIABLE)?.parse().ok()
 }

@@ -25,7 +25,8 @@ pub struct TriggerConfig {
     /// The time zone of `cron`, such as `Europe/Berlin`. Defaults to UTC. Since 0.1.
     #[serde(default)]
     pub timezone: Option<String>,
-    /// What happens to a scheduled time while the previous job is still open: `skip`, the default, or `queue`. Since 0.1.
+    /// The handling of a scheduled time while the previous job is still open: `skip`, the default, or `queue`. Since
+    /// 0.1.
     #[serde(default)]
     pub overlap: Option<Overlap>,
     /// Secrets of an incoming webhook, each as `env:NAME` or `file:/PATH`. A signature by any of them is accepted. Since 0.1.
@@ -54,7 +55,8 @@ pub struct TriggerConfig {
     /// The idle time after which a conversation that the trigger creates is deleted, such as `30d`. By default it is kept. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<Millis>,
-    /// What a webhook's message does during a turn: `queue`, the default, `steer`, `interrupt`, or `reject`, which skips the event. Since 0.1.
+    /// The handling of a webhook's message during a turn: `queue`, the default, `steer`, `interrupt`, or `reject`,
+    /// which skips the event. Since 0.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_busy: Option<IfBusy>,
 }
@@ -85,7 +87,7 @@ pub enum SignatureForm {
 pub struct Schedule {
     cron: Cron,
     zone: TimeZone,
-    /// Both, as configured.
+    /// The expression and time zone as configured, for display.
     pub text: String,
 }
 
@@ -109,7 +111,7 @@ impl Schedule {
         })
     }
 
-    /// Returns the first scheduled time after this one.
+    /// Returns the first scheduled time after `at`.
     pub fn after(&self, at: Timestamp) -> Option<Timestamp> {
         let at = jiff::Timestamp::from_second(i64::try_from(at.0 / 1000).ok()?).ok()?;
         let next = self
@@ -123,7 +125,7 @@ impl Schedule {
 }
 
 impl TriggerConfig {
-    /// Returns the schedule, if the trigger is one.
+    /// Returns the schedule, or `None` for a webhook trigger.
     pub fn schedule(&self) -> Result<Option<Schedule>, String> {
         let zone = self.timezone.as_deref().unwrap_or("UTC");
         self.cron
@@ -132,7 +134,8 @@ impl TriggerConfig {
             .transpose()
     }
 
-    /// Returns the key of its conversation, with the value of each pointer.
+    /// Expands the `conversation` template, looking up each JSON pointer with `value`. Returns `None` if the trigger
+    /// has no conversation.
     pub(crate) fn conversation_key(
         &self,
         value: impl Fn(&str) -> Option<String>,
@@ -156,7 +159,7 @@ impl TriggerConfig {
         }))
     }
 
-    /// Returns how its messages treat a busy conversation.
+    /// Returns how the trigger's messages are handled if the conversation is busy.
     pub(crate) fn if_busy(&self) -> IfBusy {
         if self.cron.is_some() && self.overlap != Some(Overlap::Queue) {
             return IfBusy::Reject;
@@ -164,7 +167,7 @@ impl TriggerConfig {
         self.if_busy.unwrap_or_default()
     }
 
-    /// Whether an event starts a job. Only GitHub's have an action and a sender.
+    /// Whether an event starts a job. Only GitHub events have an action and a sender.
     pub(crate) fn takes(&self, event: &str, action: &str, sender: &str) -> bool {
         let sender = sender.to_lowercase();
         let fits = |pattern: &&String| {
@@ -182,7 +185,7 @@ impl TriggerConfig {
         is_wanted && !excluded.iter().any(fits) && (listed.is_empty() || listed.iter().any(fits))
     }
 
-    /// Returns a warning if another cron would run the schedule on other days.
+    /// Returns a warning if another cron implementation would run the schedule on different days.
     pub(crate) fn dialect_warning(&self) -> Option<String> {
         let cron = self.cron.as_deref()?;
         let [.., day, _, weekday] = cron.split_whitespace().collect::<Vec<_>>()[..] else {

@@ -77,7 +77,7 @@ impl WebhookConfig {
         Ok(())
     }
 
-    /// Applies the rules of HTTP tools to a URL. An error does not repeat its path, which may hold a token.
+    /// Parses a URL and applies the network rules of HTTP tools to it. Errors omit its path, which may contain a token.
     pub(crate) fn checked_url(text: &str, rules: &NetworkRules) -> Result<Url, String> {
         let url = Url::parse(text).map_err(|error| format!("`url` is not a URL: {error}"))?;
         if !url.username().is_empty() || url.password().is_some() {

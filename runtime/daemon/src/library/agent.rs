@@ -1,4 +1,5 @@
-//! Agents that are async functions. To its actor such an agent is a worker, so replay, budgets and policy have one implementation.
+//! Agents written as async functions. The agent's actor treats such a function as an SDK worker, so that replay,
+//! budgets and policy have a single implementation.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -16,15 +17,16 @@ use super::bundles::NODE;
 use super::context::Context;
 use super::outcome::{self, OUTPUT, Result};
 
-/// The parameter of a job that holds its agent's input.
+/// The job parameter that contains the agent's input.
 pub(super) const INPUT: &str = "input";
 
-/// An agent in Rust. Every function or closure `async fn(Context, Input) -> Result<Output>` is one.
+/// An agent written in Rust. Implemented for every `async fn(Context, Input) -> Result<Output>` and equivalent closure.
 ///
-/// It starts again from the top after a crash, a panic or an approval, and its earlier calls of the [`Context`] are then replayed. So
-/// it must make the same calls each time: get the time, random values and outside data in a step or a tool. An error fails its task.
+/// After a crash, a panic or an approval, the agent restarts from the top and its earlier [`Context`] calls are
+/// replayed. It must therefore make the same calls each time: obtain the time, random values and external data in a
+/// step or a tool. Returning an error fails the task.
 pub trait Agent<Input>: Send + Sync + 'static {
-    /// Its result.
+    /// The result of a task.
     type Output: Serialize;
 
     /// Runs one task.
@@ -44,7 +46,8 @@ where
     }
 }
 
-/// An agent as the function that serves an inbox. It also gets the names of the tools that are functions.
+/// A type-erased agent that serves an inbox. The second argument contains the names of the tools that are Rust
+/// functions.
 pub(super) type ErasedAgent =
     Box<dyn Fn(Arc<Inbox>, Arc<BTreeSet<String>>) -> BoxFuture<'static, ()> + Send + Sync>;
 
@@ -71,14 +74,15 @@ pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent
             let outcome = AssertUnwindSafe(running).catch_unwind().await;
             if let Some(failure) = finish(&context, outcome.map_err(|panic| outcome::of_panic(&*panic))).await
             {
-                // A task that has stopped needs no message.
+                // The push may fail if the task has already stopped, which is harmless.
                 let _ = inbox.push(&Word::Fail(failure), None);
             }
         })
     })
 }
 
-/// Returns an agent's input: its row, item, document or predecessors' outputs, or else its subtask, the job's parameter `input` or its goal.
+/// Returns an agent's input: its row, item, document or dependency outputs. Falls back to its subtask, the job's
+/// `input` parameter, and then the job's goal.
 fn input_of(begin: &Begin) -> Value {
     let of_job = begin.task.params.get(INPUT);
     match begin.input["kind"].as_str() {
@@ -96,7 +100,8 @@ fn input_of(begin: &Begin) -> Value {
     }
 }
 
-/// Submits an agent's output, or returns the failure of its task. After a panic, the agent's actor fails and its supervisor restarts it.
+/// Submits an agent's output, or returns the task's failure. After a panic, the agent's actor fails and is restarted by
+/// its supervisor.
 async fn finish(context: &Context, outcome: Result<Result<Value>, String>) -> Option<Failure> {
     let again = outcome.is_err();
     let message = match outcome {

@@ -1,4 +1,5 @@
-//! The bundles of an application: one for each of its agents, and its directories. All of them have its tools.
+//! An application's bundles: one generated for each agent, plus bundle directories. All of them include the
+//! application's tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,26 +17,26 @@ use serde_json::json;
 
 use crate::bundles;
 
-/// The directory that stands for the bundles of agents. It cannot exist.
+/// The placeholder parent directory of the generated bundles. No such directory can exist.
 const AGENTS: &str = "/dev/null/agents";
 
-/// The node of the plan of an agent's bundle.
+/// The ID of the only plan node in a generated bundle.
 pub(super) const NODE: &str = "rust-agent";
 
-/// The members of each lead, and how it supervises them.
+/// The members and supervision strategy of each team, keyed by its lead.
 pub(super) type Teams = BTreeMap<String, (Vec<String>, Supervision)>;
 
-/// Returns the path that stands for an agent's bundle.
+/// Returns the placeholder path of an agent's bundle.
 pub(super) fn path_of(agent: &str) -> PathBuf {
     Path::new(AGENTS).join(agent)
 }
 
-/// Whether a job is for the bundle of an agent.
+/// Whether a job uses an agent's generated bundle.
 pub(super) fn is_of_agent(spec: &JobSpec) -> bool {
     matches!(&spec.bundle, Some(BundleRef::Folder(path)) if path.starts_with(AGENTS))
 }
 
-/// Returns the function by which a node opens these bundles.
+/// Generates the agents' bundles and returns the function that the node uses to open bundles.
 pub(super) fn opener(
     agents: &[String],
     teams: &Teams,
@@ -70,7 +71,7 @@ fn files_of(agent: &str, teams: &Teams, tools: &BTreeMap<String, OwnTool>, worke
     ]);
     let mut roles = vec![agent];
     while let Some(role) = roles.pop() {
-        // JSON is YAML.
+        // The front matter is written as JSON, which is valid YAML.
         let mut front = json!({
             "description": "Runs in the application.",
             "tools": tools.keys().map(String::as_str).chain(CONVERSATION_TOOLS).collect::<BTreeSet<_>>(),

@@ -1,4 +1,4 @@
-//! The calls of a Rust agent, as messages of the program protocol.
+//! The context of a Rust agent, which turns its calls into messages of the program protocol.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,25 +20,27 @@ use tokio::sync::{Semaphore, SemaphorePermit, SetOnce};
 use super::outcome::{self, NoEffect, Result};
 use super::response::ResponseSchema;
 
-/// The parameter that marks a job for which no model was named.
+/// The parameter that marks a job without a model.
 pub(super) const NO_MODEL: &str = "no_model";
 
-/// Most calls of one task in flight. Further ones wait, so that its inbox never overflows.
+/// Maximum number of in-flight calls per task. Further calls wait, so that the inbox never overflows.
 const CALLS_MAX: usize = 32;
 
-/// The wait before a request is offered again to an inbox that is full of large ones.
+/// The delay before retrying a request while the inbox is full of large requests.
 const BUSY_WAIT: Duration = Duration::from_millis(20);
 
 tokio::task_local! {
-    /// Set while the work of a step runs.
+    /// Set while a step's closure is running.
     static IN_STEP: ();
 }
 
-/// An agent's access to its model, its tools and its lessons. Every call is journaled, and replayed after a restart.
+/// An agent's access to its model, tools and lessons. Every call is journaled, and replayed after a restart.
 ///
-/// Calls may run concurrently. When the task has to stop, as for an approval or a spent budget, they do not return, and the agent is
-/// dropped. A call must be polled until it ends. Dropping it fails the task, because the call may still happen, and a replay would
-/// then go another way.
+/// Calls may run concurrently. When the task has to stop, for example for an approval or an exhausted budget, they
+/// never return and the agent is dropped.
+///
+/// A call must be polled to completion. Dropping it fails the task, because the call may still take effect and a replay
+/// would then diverge.
 #[derive(Clone)]
 pub struct Context(Arc<Shared>);
 
@@ -50,7 +52,7 @@ struct Shared {
     slots: Semaphore,
     /// The name of the first call that was dropped.
     dropped: SetOnce<String>,
-    /// How often each call was made.
+    /// The number of calls so far for each name and arguments.
     counts: Mutex<HashMap<Digest, u32>>,
 }
 
@@ -66,20 +68,20 @@ impl Context {
         }))
     }
 
-    /// Asks the job's model, which is also shown the lessons and the reasons for which its last round was rejected.
-    /// A response that is cut off or refused is an error.
+    /// Prompts the job's model, which also receives the lessons and the reasons why the last round was rejected. A
+    /// truncated response or a refusal is an error.
     pub async fn ask(&self, prompt: impl Into<String>) -> Result<String> {
         self.ask_text(prompt.into(), None).await
     }
 
-    /// Like [`Self::ask`], for a response of this type. One that violates the type's JSON Schema is an error.
+    /// Like [`Self::ask`], but parses the response as `T`. A response that violates the JSON Schema of `T` is an error.
     pub async fn ask_for<T: DeserializeOwned + JsonSchema>(&self, prompt: impl Into<String>) -> Result<T> {
         let schema = ResponseSchema::of::<T>();
         let text = self.ask_text(prompt.into(), Some(schema.value())).await?;
         Ok(serde_json::from_value(schema.read(&text)?)?)
     }
 
-    /// Asks the job's model with a system prompt, images, earlier turns or tools.
+    /// Calls the job's model with a system prompt, images, earlier turns or tools.
     pub async fn ask_with(&self, question: Question) -> Result<Reply> {
         if self.0.begin.task.params.contains_key(NO_MODEL) {
             return Err("the job has no model: name one with `Builder::model`".into());
@@ -94,7 +96,7 @@ impl Context {
         }
     }
 
-    /// Calls a tool under the policy. If it fails without effect or is denied, the error is [`NoEffect`].
+    /// Calls a tool, subject to the policy. If the call is denied or fails without effect, the error is [`NoEffect`].
     pub async fn tool<T: DeserializeOwned>(&self, name: &str, arguments: impl Serialize) -> Result<T> {
         let arguments = fields_of(name, arguments)?;
         let _slot = self.slot().await?;
@@ -111,11 +113,12 @@ impl Context {
         result(name, answer?, self.0.functions.contains(name))
     }
 
-    /// Runs the agent's own work under the policy, and records its result. `work` gets the arguments as an approver has left them.
+    /// Runs the agent's own code as a step, subject to the policy, and journals its result. `work` receives the
+    /// arguments with any edits by an approver.
     ///
-    /// Its record is found by `name` and `arguments`, so these must identify the work if other steps run concurrently. A write never
-    /// runs twice, and no other call proceeds meanwhile. If it is interrupted, or fails with another error than [`NoEffect`], it is in doubt until a person
-    /// resolves it.
+    /// Replay finds the step by `name` and `arguments`, so these must identify it if other steps run concurrently. A
+    /// write never runs twice, and blocks all other calls while it runs. If it is interrupted, or fails with an error
+    /// other than [`NoEffect`], it is in doubt until a person resolves it.
     pub async fn step<A, T, F>(
         &self,
         effect: StepEffect,
@@ -166,7 +169,8 @@ impl Context {
         &self.0.begin.lessons
     }
 
-    /// Returns the whole description of the task, with its ID, its limits, and the reasons for which its last round was rejected.
+    /// Returns the full description of the task, including its ID, its limits, and the reasons why its last round was
+    /// rejected.
     pub fn task(&self) -> &Begin {
         &self.0.begin
     }
@@ -194,7 +198,8 @@ impl Context {
         Ok(reply.text)
     }
 
-    /// Returns the arguments of a call, and its key. With a key, its identity does not depend on its order among other calls.
+    /// Returns a call's arguments and its key, which counts identical calls. The key makes the call's identity
+    /// independent of its order among other calls.
     fn identify(&self, name: &str, arguments: Map<String, Value>) -> (Map<String, Value>, String) {
         let text = canonical_json(&arguments.clone().into());
         let mut counts = self.0.counts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -212,7 +217,7 @@ impl Context {
         Ok(self.0.slots.acquire().await?)
     }
 
-    /// Like [`Self::send`], but fails once a call was dropped.
+    /// Like [`Self::send`], but fails once any call has been dropped.
     pub(super) async fn request(&self, word: &Word) -> Result<Answer> {
         tokio::select! {
             biased;
@@ -223,7 +228,7 @@ impl Context {
         }
     }
 
-    /// Sends a request, and waits for its answer. If the task has stopped, it waits until the agent is dropped.
+    /// Sends a request and waits for the response. Never returns if the task has stopped; the agent is dropped instead.
     async fn send(&self, word: &Word) -> Answer {
         let answer = loop {
             match self.0.inbox.push(word, None) {
@@ -239,12 +244,12 @@ impl Context {
     }
 }
 
-/// A call of this name that has not ended. Forget it when it has.
+/// A guard that records the name of a call that is dropped before completion. Disarm it with `mem::forget`.
 struct OpenCall<'a>(&'a Context, &'a str);
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        // The first name stays.
+        // Only the first name is recorded.
         let _ = self.0.0.dropped.set(self.1.to_owned());
     }
 }
@@ -256,7 +261,7 @@ fn fields_of(name: &str, arguments: impl Serialize) -> Result<Map<String, Value>
     }
 }
 
-/// Decodes the result of a call. One that must be JSON and is not was cut off.
+/// Decodes the result of a call. If a result that must be JSON does not parse, it was truncated.
 fn result<T: DeserializeOwned>(name: &str, answer: Answer, is_json: bool) -> Result<T> {
     let Answer::Result { ok: true, text, .. } = answer else {
         return Err(failure(answer));

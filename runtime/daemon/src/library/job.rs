@@ -1,4 +1,4 @@
-//! A job as its application follows and steers it.
+//! The handle through which an application observes and controls a job.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use super::outcome::{self, OUTPUT};
 use crate::services::jobs::JobService;
 
-/// A handle of a job. Dropping it leaves the job running.
+/// A handle to a job. Dropping it leaves the job running.
 #[derive(Clone)]
 pub struct Job {
     id: JobId,
@@ -29,17 +29,17 @@ impl Job {
         Self { id, service }
     }
 
-    /// Returns its ID.
     pub const fn id(&self) -> JobId {
         self.id
     }
 
-    /// Returns a stream of all its events so far, and of the following ones until it ends or pauses.
+    /// Streams the job's past events, then live events until it ends or pauses.
     pub async fn events(&self) -> Result<JobUpdates, UserError> {
         self.reads().watch(self.id, 1).await
     }
 
-    /// Waits until it ends or pauses, and returns its output. If it has not succeeded, the error's code says why.
+    /// Waits until the job ends or pauses, and returns its output. If it did not succeed, the error code gives the
+    /// reason.
     pub async fn output<T: DeserializeOwned>(&self) -> Result<T, UserError> {
         let end = self.end().await?;
         let reads = self.reads();
@@ -74,7 +74,7 @@ impl Job {
         })
     }
 
-    /// Waits until it ends or pauses, and returns a call that waits for approval, if there is one.
+    /// Waits until the job ends or pauses, and returns a call that is waiting for approval, if any.
     pub async fn next_approval(&self) -> Result<Option<CallView>, UserError> {
         self.end().await?;
         let filter = CallFilter {
@@ -86,7 +86,7 @@ impl Job {
         Ok(self.reads().calls(filter).await?.pop())
     }
 
-    /// Approves, edits or denies a waiting call in a person's name. The job then continues.
+    /// Approves, edits or denies a waiting call on behalf of the person `by`. The job then continues.
     pub async fn decide(&self, call: &CallView, verdict: Verdict, by: &str) -> Result<(), UserError> {
         let unasked = || {
             UserError::new(
@@ -103,7 +103,7 @@ impl Job {
         control.approve(approval.approval_id, verdict).await.map(drop)
     }
 
-    /// Cancels it. Its agents are dropped, and a write in flight is in doubt.
+    /// Cancels the job. Its agents are dropped, and any in-flight write is left in doubt.
     pub async fn cancel(&self) -> Result<(), UserError> {
         self.service
             .control(&Caller::owner())

@@ -1,4 +1,4 @@
-//! The errors of Rust agents and tools, and what they say about a write.
+//! Errors and results of Rust agents and tools, including whether a failed write took effect.
 
 use std::any::Any;
 use std::fmt;
@@ -8,7 +8,8 @@ use futures::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The only field of the output of an agent's own job. Without it, a string would be stored as trimmed text.
+/// The name of the single field that wraps the output of an agent's job. An unwrapped string would be stored as trimmed
+/// text.
 pub(super) const OUTPUT: &str = "agent_output";
 
 /// Any error of an agent, a tool or a step.
@@ -17,7 +18,7 @@ pub type Error = Box<dyn std::error::Error + Send + Sync>;
 /// The result of an agent, a tool or a step.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The error of a call that has certainly changed nothing. Any other error of a write leaves it in doubt.
+/// An error for a call that definitely changed nothing. Any other error leaves a write in doubt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoEffect(pub String);
 
@@ -29,7 +30,7 @@ impl fmt::Display for NoEffect {
 
 impl std::error::Error for NoEffect {}
 
-/// Runs the work of a tool or a step, and returns its result as JSON. A panic is an error.
+/// Runs a tool or step and returns its result as JSON. Converts a panic into an error.
 pub(super) async fn encoded<T: Serialize>(work: impl Future<Output = Result<T>>) -> Result<String> {
     let result = AssertUnwindSafe(work).catch_unwind().await;
     Ok(serde_json::to_string(
@@ -37,7 +38,7 @@ pub(super) async fn encoded<T: Serialize>(work: impl Future<Output = Result<T>>)
     )?)
 }
 
-/// Decodes a result, which is JSON or else plain text.
+/// Decodes a result as JSON, falling back to a plain string.
 pub(super) fn decoded<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     serde_json::from_str(text).or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
 }
@@ -49,7 +50,7 @@ pub(super) fn of_panic(panic: &(dyn Any + Send)) -> String {
     format!("it panicked: {}", text.unwrap_or("no message"))
 }
 
-/// Returns the message of an error with those of its causes.
+/// Formats an error with its chain of causes.
 pub(super) fn message(error: &Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |cause| cause.source()) {

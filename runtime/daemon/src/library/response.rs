@@ -1,4 +1,4 @@
-//! The schema of a typed model response, and the check of a response against it.
+//! The JSON Schema of a typed model response, and validation against it.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use anthill_text::line::shortened;
 use schemars::JsonSchema;
 use serde_json::Value;
 
-/// Most characters of a response that an error quotes.
+/// Maximum number of response characters quoted in an error.
 const QUOTED_CHARS_MAX: usize = 200;
 
 /// The object around any other type, because providers accept only an object as a schema's root.
@@ -34,7 +34,7 @@ impl ResponseSchema {
         }
         if let Some(fields) = schema.as_object_mut() {
             fields.remove("description");
-            // Otherwise any object would fit a struct of optional fields.
+            // Otherwise any object would match a struct whose fields are all optional.
             fields.entry("additionalProperties").or_insert(false.into());
         }
         Self {
@@ -47,7 +47,7 @@ impl ResponseSchema {
         Value::clone(&self.schema)
     }
 
-    /// Returns the value in a response, which may be in a code block.
+    /// Parses and validates a response, which may be wrapped in a code block.
     pub(super) fn read(&self, text: &str) -> Result<Value, String> {
         let unfit = |problem: String| {
             format!(

@@ -64,8 +64,8 @@ impl Tool {
         )
     }
 
-    /// Creates a tool whose receiver ignores a key that it has seen within `lifetime`. The function gets that key, and a call that
-    /// is interrupted runs again with it.
+    /// Creates a tool whose receiver deduplicates calls by idempotency key for `lifetime`. The function receives the
+    /// key, and an interrupted call is retried with the same key.
     pub fn idempotent<A, T, F>(
         name: &str,
         description: &str,
@@ -136,7 +136,7 @@ impl Tool {
         }
     }
 
-    /// Returns the problem with its definition, beside the tools that are known already.
+    /// Validates the tool's definition. `known` contains the tools that are already registered.
     pub(super) fn check(&self, known: &ToolFunctions) -> Result<(), String> {
         let timeout_ms = u64::from(self.definition.seconds_max()) * 1000;
         let lifetime = self.definition.key.as_ref().and_then(|key| key.lifetime);

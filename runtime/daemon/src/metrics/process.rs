@@ -1,6 +1,7 @@
-//! What the system says of this process. Only Linux does, but for the limit of open files.
+//! Process statistics from the operating system. Except for the open file limit, they are available only on Linux.
 //!
-//! The usual crate for that was looked at: it brings two dozen others, and wants a C library to be built on macOS.
+//! The common crate for this is not used, because it adds two dozen dependencies and needs a C library to be built on
+//! macOS.
 
 use std::fs;
 
@@ -9,9 +10,9 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{CPU_SECONDS, MAX_FDS, OPEN_FDS, RESIDENT_MEMORY_BYTES, START_TIME_SECONDS, THREADS};
 
-/// The figures that can be read now, by the names of their metrics.
+/// Returns the available statistics as pairs of metric name and value.
 pub(super) fn figures() -> impl Iterator<Item = (&'static str, f64)> {
-    // Without a limit there may be any number of files, and any large figure says so.
+    // Report an unlimited number of files as a very large value.
     let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let files = fs::read_dir("/proc/self/fd").ok();
     let files = files.map(|files| (OPEN_FDS, files.count() as f64));
@@ -21,19 +22,19 @@ pub(super) fn figures() -> impl Iterator<Item = (&'static str, f64)> {
     figures.chain(of_stat.into_iter().flatten())
 }
 
-/// When the system has started, in seconds since 1970.
+/// Returns the system's boot time, in seconds since the Unix epoch.
 fn boot_time() -> Option<f64> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
     let line = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
     line.trim().parse().ok()
 }
 
-/// Reads the line `/proc/PID/stat`.
+/// Parses the contents of `/proc/PID/stat`.
 fn read(stat: &str, boot_time: f64) -> Option<[(&'static str, f64); 4]> {
-    // The name of the program stands in parentheses, and may hold any character.
+    // The program name is in parentheses and may contain any character.
     let (_, rest) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
-    // The manual counts them from 1, with the process's id and name before them.
+    // `proc(5)` numbers the fields from 1, and the first two are the PID and the name.
     let field = |number: usize| fields.get(number - 3)?.parse::<f64>().ok();
     let ticks = clock_ticks_per_second() as f64;
     Some([

@@ -1,10 +1,16 @@
-//! The record of output folders as a file.
+//! The file that records a data directory's output folders.
 //!
-//! An entry is a letter and a text, and ends with a zero byte, which no path holds. A folder is `w` (made for results) or
-//! `f` (there were other files in it) with its absolute path; the entries behind it say more of it: `r`, where it lies
-//! seen from the data directory; `j`, a job that writes there; `g`, the configuration that a job was given; `c`, the
-//! content of a file that was written there; `n`, the name of one. An older program reads the folders and passes over the
-//! rest; a folder without `r` comes from such a program.
+//! Each entry is a tag letter followed by text and terminated by a NUL byte, which cannot occur in a path. A folder
+//! starts with `w` (created for results) or `f` (already contained other files) and its absolute path. The entries that
+//! follow describe it:
+//!
+//! - `r`: its path relative to the data directory
+//! - `j`: a job that writes to it
+//! - `g`: the configuration file of a job
+//! - `c`: the content digest of a file written to it
+//! - `n`: the name of such a file
+//!
+//! Older versions read the folders and skip the rest. A folder without `r` was recorded by such a version.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;
@@ -18,41 +24,41 @@ use anthill_contracts::id::JobId;
 
 use crate::results;
 
-/// The record's name within the data directory.
+/// The name of the record file in the data directory.
 pub const NAME: &str = "outputs";
 
-/// Most bytes of the record; the oldest folders are forgotten first.
+/// Maximum size of the record. The oldest folders are dropped first.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Most jobs, and most configurations of jobs, that are remembered of one folder, the newest ones.
+/// Maximum number of jobs, and of job configurations, recorded per folder. The newest are retained.
 const JOBS_MAX: usize = 512;
 
-/// Most contents that are remembered of one folder, the newest ones: those of its last four results, for a write that was
-/// cut off may have left an older one.
+/// Maximum number of content digests recorded per folder. This covers the last four results, because an interrupted
+/// write may have left an older one in place.
 const CONTENTS_MAX: usize = 4 * results::FILES_MAX;
 
-/// Most names that are remembered of one folder, the newest ones.
+/// Maximum number of file names recorded per folder. The newest are retained.
 const NAMES_MAX: usize = 16 * results::FILES_MAX;
 
-/// One folder that jobs have written to.
+/// A folder that jobs have written results to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Folder {
     /// Absolute and without symbolic links.
     pub path: PathBuf,
-    /// Whether there was nothing in it when the first job wrote to it.
+    /// Whether the folder was empty when the first job wrote to it.
     pub is_whole: bool,
-    /// Jobs that write there, each with what it asks.
+    /// The jobs that write to the folder, each with the digest of its request.
     pub jobs: VecDeque<(JobId, Digest)>,
-    /// The absolute paths of configurations that jobs were given.
+    /// The absolute path of each job's configuration file.
     pub configs: VecDeque<(JobId, PathBuf)>,
-    /// What was written there, each with what its job asks; that is not known of an older program's results.
+    /// The content digest of each written file, with the digest of its job's request. The latter is unknown for results
+    /// of older versions.
     pub contents: VecDeque<(Digest, Option<Digest>)>,
-    /// What the files were called.
+    /// The names of the written files.
     pub names: VecDeque<String>,
 }
 
 impl Folder {
-    /// A folder in which nothing was written yet.
     pub const fn new(path: PathBuf, is_whole: bool) -> Self {
         Self {
             path,
@@ -64,7 +70,7 @@ impl Folder {
         }
     }
 
-    /// Takes a brief of an older program, which kept no contents, for what it is, unless it was changed.
+    /// Records the digests of a brief written by an older version, which stored none, unless the brief has been edited.
     fn adopt(&mut self) {
         if results::unchanged_brief(&self.path).is_none() {
             return;
@@ -100,8 +106,8 @@ impl Folder {
     }
 }
 
-/// The digest of a regular file that holds something; `None` where there is nothing to lose. A device or a pipe is no
-/// place where anything is kept.
+/// Returns the digest of a non-empty regular file, or `None` if there is no data to lose: the path is missing, empty,
+/// or a device or pipe.
 pub fn content(path: &Path) -> io::Result<Option<Digest>> {
     match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -114,7 +120,8 @@ pub fn content(path: &Path) -> io::Result<Option<Digest>> {
     }
 }
 
-/// The folders of a data directory, oldest first. One that moved together with the data directory is found where it is.
+/// Reads the output folders of a data directory, oldest first. A folder that was moved together with the data directory
+/// is returned at its new location.
 pub fn read(data_dir: &Path) -> io::Result<VecDeque<Folder>> {
     let file = match fs::File::open(data_dir.join(NAME)) {
         Ok(file) => file,
@@ -150,7 +157,7 @@ pub fn read(data_dir: &Path) -> io::Result<VecDeque<Folder>> {
     Ok(folders)
 }
 
-/// Takes in what an entry behind a folder says of it; what a newer program says is passed over.
+/// Applies an entry to the folder that it follows. Unknown tags from newer versions are ignored.
 fn more(folder: &mut Folder, letter: u8, text: &[u8], data_dir: &Path) {
     if letter == b'r' {
         if let Ok(moved) = data_dir.join(OsStr::from_bytes(text)).canonicalize() {
@@ -177,14 +184,14 @@ fn more(folder: &mut Folder, letter: u8, text: &[u8], data_dir: &Path) {
     }
 }
 
-/// A job and the path of its configuration, which may be no UTF-8.
+/// Parses a job ID and the path of its configuration file, which need not be UTF-8.
 fn config(text: &[u8]) -> Option<(JobId, PathBuf)> {
     let space = text.iter().position(|byte| *byte == b' ')?;
     let job = str::from_utf8(&text[..space]).ok()?.parse().ok()?;
     Some((job, PathBuf::from(OsStr::from_bytes(&text[space + 1..]))))
 }
 
-/// The record's bytes, without the oldest folders where they would be too many.
+/// Encodes the record, dropping the oldest folders if it would exceed the size limit.
 pub fn encode(folders: &VecDeque<Folder>, data_dir: &Path) -> Vec<u8> {
     let mut parts: VecDeque<Vec<u8>> = VecDeque::new();
     let mut length = 0;
@@ -200,7 +207,7 @@ pub fn encode(folders: &VecDeque<Folder>, data_dir: &Path) -> Vec<u8> {
     parts.into_iter().flatten().collect()
 }
 
-/// A path as it is named from a folder; both are absolute and without symbolic links.
+/// Returns `path` relative to `folder`. Both must be absolute and free of symbolic links.
 pub fn seen_from(folder: &Path, path: &Path) -> PathBuf {
     let pairs = folder.components().zip(path.components());
     let shared = pairs.take_while(|(one, other)| one == other).count();

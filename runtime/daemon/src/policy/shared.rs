@@ -1,7 +1,8 @@
-//! The policy of a cluster: its rules and draft mode, which all nodes take from the control store.
+//! The cluster-wide policy: the rules and draft mode that all nodes load from the control store.
 //!
-//! A reload publishes a node's policy. A start does so only if the cluster has none, because a file cannot tell whether it is
-//! newer or staler than the cluster's. A policy may exceed a row, so it is written in chunks, and then one row is pointed at them.
+//! A reload publishes the node's policy. Startup does so only if the cluster has none, because there is no way to know
+//! whether a local file is newer than the cluster's policy. A policy may not fit in one row, so it is written in
+//! chunks, and then a head row is switched to point to them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,10 +19,10 @@ use super::{LivePolicy, Source};
 use crate::services::cluster::Cluster;
 use crate::{entropy, notices};
 
-/// The name of the row that points at the current policy.
+/// The name of the head row, which points to the current policy.
 const HEAD: &str = "policy";
 
-/// The value of that row, as JSON.
+/// The JSON value of the head row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     /// Unique to one publication.
@@ -45,20 +46,20 @@ pub(crate) struct SharedPolicy {
     live: Arc<LivePolicy>,
     node: String,
     state: Mutex<State>,
-    /// Held from reading the head until its policy applies.
+    /// Locked from reading the head until its policy has been applied.
     syncing: tokio::sync::Mutex<()>,
 }
 
 struct State {
     /// The policy of this node's configuration.
     own: Source,
-    /// The policy that applies.
+    /// The policy in effect.
     applied: Source,
     head: Option<Head>,
 }
 
 impl SharedPolicy {
-    /// Puts the cluster's policy into `live`, after publishing `own` if the cluster has none.
+    /// Loads the cluster's policy into `live`, first publishing `own` if the cluster has none.
     pub(crate) async fn open(
         control: Arc<dyn ControlStore>,
         live: Arc<LivePolicy>,
@@ -87,7 +88,7 @@ impl SharedPolicy {
         Ok(Arc::new(policy))
     }
 
-    /// Applies every policy that a node publishes, for as long as the membership lasts.
+    /// Applies every policy that is published, for as long as the node is a member of `cluster`.
     pub(crate) fn follow(self: &Arc<Self>, cluster: &Cluster) {
         let policy = Arc::clone(self);
         cluster.on_change(&[Settings], move || {
@@ -96,7 +97,7 @@ impl SharedPolicy {
         });
     }
 
-    /// Makes this node's policy the cluster's, and returns the configuration keys in which that changes it.
+    /// Publishes this node's policy to the cluster, and returns the configuration keys that changed.
     pub(crate) async fn publish(&self, own: Source) -> Result<Vec<String>, UserError> {
         self.state().own = own.clone();
         loop {
@@ -111,7 +112,7 @@ impl SharedPolicy {
         }
     }
 
-    /// Describes how this node's configuration differs from the policy that applies, with the remedy.
+    /// Returns a warning, with a remedy, if this node's configuration differs from the policy in effect.
     pub(crate) fn warning(&self) -> Option<String> {
         let state = self.state();
         let keys = state.own.differing(&state.applied);
@@ -146,7 +147,7 @@ impl SharedPolicy {
                     .apply(head, stored::decode_json("the cluster's policy", &json)?)
                     .await;
             }
-            // A newer policy may have replaced it meanwhile.
+            // A newer policy may have replaced the chunks in the meantime, so read the head again.
             unreadable = Some(head);
         }
         Ok(())
@@ -166,7 +167,7 @@ impl SharedPolicy {
         Ok(())
     }
 
-    /// Returns the head with the version of its row.
+    /// Returns the head and the version of its row.
     async fn head(&self) -> Result<Option<(u64, Head)>, StoreError> {
         let row = self.control.get(Settings, HEAD.to_owned()).await?;
         let head = |row: ControlRow| {
@@ -178,7 +179,7 @@ impl SharedPolicy {
         row.map(head).transpose()
     }
 
-    /// Stores a policy if the head is still `old`, and returns whether it was.
+    /// Stores a policy if the head is still `old`, and returns whether it succeeded.
     async fn replace(&self, old: Option<(u64, Head)>, source: &Source) -> Result<bool, UserError> {
         let json = encoded(source)?;
         let chunks = json.chunks(ControlRow::VALUE_BYTES_MAX);

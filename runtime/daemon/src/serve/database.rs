@@ -1,4 +1,4 @@
-//! The start of a daemon that is a node of a cluster: its directory and its database.
+//! Startup of a cluster node: connects to the database and locks the data directory.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::notices;
 use crate::services::health::Vitals;
 
-/// The wait between two attempts to start.
+/// The delay between connection attempts.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Connects to the configured database, if there is one, and locks the data directory. Waits while the database is unavailable,

@@ -1,5 +1,5 @@
-//! Wires the handlers that come before the API's authentication: readiness, the console, incoming webhooks and the resource
-//! metadata.
+//! Builds the handlers that run before the API's authentication: readiness, the console, incoming webhooks and the
+//! resource metadata.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,7 +13,6 @@ use super::resource::ResourceMetadata;
 use crate::config::ServeConfig;
 use crate::services::triggers::Incoming;
 
-/// Returns the handlers.
 pub(super) fn all(ground: &Ground) -> Vec<Arc<dyn Front>> {
     let live = ground.live.clone();
     let own_url = Arc::clone(&ground.own_url);
@@ -43,7 +42,7 @@ pub(super) fn all(ground: &Ground) -> Vec<Arc<dyn Front>> {
     ]
 }
 
-/// Returns the URL at which this machine reaches a port.
+/// Returns the URL at which a listen address is reachable from this machine.
 pub(super) fn url_of(mut address: SocketAddr, is_encrypted: bool) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());

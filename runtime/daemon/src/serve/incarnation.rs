@@ -1,11 +1,12 @@
-//! One life of a daemon's node, with the stores below it and the services above.
+//! One incarnation of the daemon's node: its stores, actors and services.
 //!
-//! A store takes no writes any more after one has failed, and every actor on it may know more than the disk does. So a daemon
-//! that goes on after a full disk ends all of this and begins it anew, as a new process would; what callers are connected to
-//! is the ground that stays. The way rejected was to open the stores alone, below a node that goes on.
+//! After a failed write, a store accepts no more writes, and any actor that uses it may hold state that is not on disk.
+//! To recover from a full disk, the daemon therefore discards the whole incarnation and builds a new one, as a new
+//! process would; reopening only the stores under a running node would not be enough. Client connections belong to the
+//! daemon context, which outlives incarnations.
 //!
-//! That is `rest_for_one`, and yet no supervisor does it: one would stop the failed store at once and count each try, where this
-//! one has to answer reads until a person has made room, however long that takes.
+//! This is `rest_for_one`, but no supervisor implements it: a supervisor would stop the failed store immediately and
+//! count each restart, whereas the store must serve reads until someone frees disk space, however long that takes.
 //!
 //! ```text
 //! daemon
@@ -73,57 +74,53 @@ use crate::services::webhooks::Webhooks;
 use crate::{bundles, degrade, learning};
 use anthill_contracts::secret::Vault;
 
-/// What stays as long as the daemon runs.
+/// The state that lives as long as the daemon, across incarnations.
 pub(super) struct Ground {
-    /// The clocks.
     pub(super) clock: Arc<dyn Clock>,
-    /// How the process is.
+    /// The health of the process.
     pub(super) vitals: Vitals,
-    /// Who has started it.
     pub(super) manager: Manager,
-    /// Where everything lies.
     pub(super) data_dir: PathBuf,
-    /// What `[serve]` says now.
+    /// The current `[serve]` settings.
     pub(super) live: LiveConfig,
     network: NetworkRules,
     /// The policy. It outlives the node, so that an edited file takes effect only through a reload.
     policy: Arc<LivePolicy>,
-    /// Reads the configuration anew.
     pub(super) reloader: Arc<Reloader>,
-    /// Leads callers to the services of the present incarnation.
+    /// Routes callers to the services of the current incarnation.
     pub(super) gate: LiveGate,
-    /// What callers over TLS are shown.
+    /// The TLS certificate, if TLS is configured.
     pub(super) certificate: Option<DaemonCertificate>,
-    /// The keys of callers.
+    /// The API keys.
     pub(super) keys: Keys,
-    /// By which callers are known.
+    /// Authenticates callers by API key or token.
     pub(super) identities: KeysAndTokens,
-    /// Where keys and other small facts are.
+    /// The control store, which contains API keys and other small records.
     pub(super) control: Arc<dyn AuditedControl>,
-    /// The database, if the daemon is a node of a cluster. The handle is prompt.
+    /// The prompt database handle, if the daemon is a node of a cluster.
     pub(super) database: Option<Database>,
-    /// The URL of the daemon's port, once it is open.
+    /// The URL of the daemon's TCP port, once it is bound.
     pub(super) own_url: Arc<OnceLock<String>>,
-    /// The source of the secrets that the configuration names.
+    /// Resolves the secret references in the configuration.
     pub(super) vault: Arc<dyn Vault>,
     _directory: Option<NodeDirectory>,
     /// Whether `node drain` was run on an earlier incarnation.
     pub(super) is_drained: AtomicBool,
     uploads: Files,
-    /// Bundles that callers push.
+    /// The bundles that callers have pushed.
     bundles: PushedBundles,
     private_paths: PrivatePaths,
 }
 
 impl Ground {
-    /// Opens what needs no node.
+    /// Opens everything that does not depend on a node.
     pub(super) async fn open(
         startup: &Startup,
         clock: Arc<dyn Clock>,
         vitals: Vitals,
     ) -> Result<Self, UserError> {
         let policy = crate::boot::policy(&startup.config)?;
-        // Before any database is migrated.
+        // Must run before any database is migrated.
         crate::boot::check_formats(&startup.config)?;
         let data_dir = &startup.config.data.dir;
         let (database, directory) = super::database::open(&startup.config, &vitals).await?.unzip();
@@ -190,7 +187,7 @@ impl Ground {
         })
     }
 
-    /// Whether the journal is where it belongs: in the database, or in the data directory.
+    /// Whether the journal exists. Always true in a cluster, whose journals are in the database.
     pub(super) fn has_journal(&self) -> bool {
         self.database.is_some() || SqliteStore::is_at(&self.data_dir)
     }
@@ -209,24 +206,24 @@ impl Ground {
     }
 }
 
-/// A node at work, and the services that lead to it.
+/// A running node and the services built on it.
 pub(super) struct Incarnation {
-    /// Its membership in the cluster.
+    /// The node's membership in the cluster.
     pub(super) cluster: Cluster,
-    /// The handle of the cluster's patient coordinator.
+    /// The patient database handle that the cluster's coordinator uses.
     patient: Option<Database>,
     own: OwnNode,
     pub(super) jobs: JobService,
     fleet: FleetService,
     gateway: GatewayService,
-    /// How many jobs of earlier ones go on.
+    /// The number of jobs resumed from earlier incarnations.
     pub(super) open_jobs: usize,
-    /// What is done beside the callers' work.
+    /// The supervisor of the background services.
     services: TaskSupervisor,
 }
 
 impl Incarnation {
-    /// Opens the data directory, goes on with the jobs that are open there, and leads callers to them.
+    /// Opens the stores, resumes their open jobs, and routes callers to the new services.
     pub(super) async fn begin(ground: &Ground) -> Result<Self, UserError> {
         let config = ground.reloader.hold().await.config.clone();
         let patient = ground.database.as_ref().map(Database::patient);
@@ -266,7 +263,7 @@ impl Incarnation {
         if opened.is_ok() {
             ruled.parts = Some(parts);
         } else {
-            // What closing says follows from the problem; the first cause is what helps.
+            // Report the original error; one from closing is only a consequence.
             let _ = parts.own.close().await;
         }
         opened
@@ -285,7 +282,7 @@ impl Incarnation {
         let store = Arc::clone(&own.store);
         shares.open_accounts(cluster, control, store).await?;
         shares.switch_drafts_of(&ground.policy);
-        // Before any job resumes, so that held work stays held.
+        // Load the holds before any job resumes, so that held work stays held.
         let holds = holds(ground, parts, cluster).await?;
         let rollouts = rollouts(ground, parts, cluster).await?;
         let collector = collector(ground, config, parts, cluster);
@@ -296,7 +293,7 @@ impl Incarnation {
         ground
             .private_paths
             .follow(cluster, Arc::clone(&ground.control) as _);
-        // A change that was confirmed before its follower was registered must apply to the first job.
+        // A change that was confirmed before its subscriber was registered must still apply to the first job.
         let fleet = fleet(ground, config, own, cluster);
         cluster.apply_changes().await?;
         let knowledge = knowledge(ground, config, own, jobs, &fleet);
@@ -368,18 +365,18 @@ impl Incarnation {
         self.own.failure().or_else(|| is_damaged.then(rebuilding))
     }
 
-    /// Whether the supervisor of its node or of its services has given up, after too many failures of their parts.
+    /// Whether the supervisor of the node or of the services has exceeded its restart limit and stopped.
     pub(super) fn has_ended(&self) -> bool {
         self.own.node.has_ended() || self.services.has_ended()
     }
 
-    /// Bytes of its databases, as `data.journal_bytes_max` counts them.
+    /// Returns the database size that counts toward `data.journal_bytes_max`.
     pub(super) async fn database_bytes(&self) -> u64 {
         self.own.database_bytes().await
     }
 
-    /// Lets running calls end for so long, and pauses what is left. Answers how each run ended. Reads are answered until the
-    /// incarnation is closed.
+    /// Waits up to `patience` for in-flight calls, then pauses the remaining jobs. Returns the outcome of each run.
+    /// Reads are served until the incarnation is closed.
     pub(super) async fn drain(&self, patience: Duration) -> Vec<(JobId, JobEnd)> {
         self.gateway.stop_leasing();
         let giving_up = async {
@@ -395,9 +392,10 @@ impl Incarnation {
         }
     }
 
-    /// Ends the waits for the database if the lease has run out, because no pause can be written then.
+    /// Aborts pending database operations if the lease has lapsed, because no pause can be written then. Returns
+    /// whether it did.
     fn give_up_if_cut_off(&self) -> bool {
-        // A node that knows of its expiry has reached the database, which fences its writes.
+        // A node that knows it was expired can reach the database, which fences its writes.
         let is_cut_off = !self.cluster.is_trusted() && !self.cluster.is_lost();
         if is_cut_off {
             self.patient.iter().for_each(Database::close);
@@ -407,7 +405,7 @@ impl Incarnation {
         is_cut_off
     }
 
-    /// Takes leave of the fleet, stops the node and gives the data directory back.
+    /// Leaves the fleet, stops the node and releases the data directory.
     pub(super) async fn close(&self) -> Result<(), UserError> {
         self.patient.iter().for_each(Database::close);
         self.give_up_if_cut_off();
@@ -418,7 +416,7 @@ impl Incarnation {
     }
 }
 
-/// What is done again and again beside the callers' work.
+/// Builds the periodic background tasks.
 fn services(
     ground: &Ground,
     RuledParts { own, shares, .. }: &RuledParts,
@@ -492,7 +490,7 @@ async fn holds(
     .await
 }
 
-/// Opens the rollouts, and has them place new jobs.
+/// Opens the rollouts and makes the job service route new jobs through them.
 async fn rollouts(
     ground: &Ground,
     parts: &RuledParts,
@@ -512,7 +510,7 @@ async fn rollouts(
     Ok(rollouts)
 }
 
-/// Returns the service for workers and the model endpoint.
+/// Builds the gateway service for SDK workers and the model endpoint.
 fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewayService {
     let gateway = GatewayService::new(GatewayParts {
         control: Arc::clone(&ground.control) as _,
@@ -533,7 +531,8 @@ fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewaySer
     gateway
 }
 
-/// Returns the source of the daemon's reports, with the services that only it and their tasks hold.
+/// Builds the inspector, which produces the daemon's reports, and the services that only it and their own tasks refer
+/// to.
 fn inspector(
     ground: &Ground,
     parts: &RuledParts,
@@ -581,7 +580,7 @@ fn inspector(
     }
 }
 
-/// Returns the garbage collector.
+/// Builds the garbage collector.
 fn collector(ground: &Ground, config: &Config, parts: &RuledParts, cluster: &Cluster) -> Arc<Collector> {
     let RuledParts {
         own, shares, jobs, ..
@@ -603,7 +602,7 @@ fn collector(ground: &Ground, config: &Config, parts: &RuledParts, cluster: &Clu
     }))
 }
 
-/// Returns the service for reloads, garbage collection and diagnosis.
+/// Builds the service for reloads, garbage collection and diagnostics.
 fn upkeep(
     ground: &Ground,
     parts: &RuledParts,
@@ -629,7 +628,6 @@ fn upkeep(
     }
 }
 
-/// The jobs of a node, for callers.
 fn jobs(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> JobService {
     let pushed = ground.bundles.clone();
     let jobs = JobService::new(JobServiceArguments {
@@ -661,7 +659,6 @@ fn jobs(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> J
     jobs
 }
 
-/// The fleet of a node, if it belongs to one.
 fn fleet(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> FleetService {
     let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&ground.control) as _);
     FleetService::new(FleetParts {
@@ -677,7 +674,6 @@ fn fleet(ground: &Ground, config: &Config, own: &OwnNode, cluster: &Cluster) -> 
     })
 }
 
-/// What was learned, for callers.
 fn knowledge(
     ground: &Ground,
     config: &Config,

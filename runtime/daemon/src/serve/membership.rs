@@ -1,7 +1,8 @@
-//! An incarnation's place in its cluster. A single daemon is a cluster of one.
+//! Joins an incarnation to its cluster. A single daemon is a cluster of one.
 //!
-//! A node that restarts after a crash does not remove its predecessor, but waits for that lease to expire. The directory lock proves
-//! nothing about a copy of the directory, and a node that is removed while it trusts its lease could call after a `kill`.
+//! A node that restarts after a crash does not remove its predecessor, but waits for that lease to expire. The
+//! directory lock does not rule out a node running on a copy of the directory, and a node that is removed while it
+//! considers its lease valid could make calls after a `kill`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::config::Config;
 use crate::notices;
 use crate::services::cluster::{Cluster, ClusterArguments};
 
-/// Joins under a new id. `database` holds the prompt handle and the incarnation's patient one.
+/// Joins the cluster under a new node ID. `database` contains the prompt handle and the incarnation's patient handle.
 pub(super) async fn join(
     config: &Config,
     database: Option<(&Database, &Database)>,
@@ -56,7 +57,8 @@ pub(super) async fn join(
     Ok(cluster)
 }
 
-/// Waits until the active format is one that this node writes. Meanwhile it expires the older nodes that have died.
+/// Waits until the cluster's active format is one that this node can write. Older nodes that have died are expired in
+/// the meantime.
 async fn adopt_format(cluster: &Cluster, database: &Database) -> Result<(), UserError> {
     let mut reported = Vec::new();
     loop {

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 
 use crate::services::health::Vitals;
 
-/// Reports readiness without authentication. The response has no body, because the reasons are not for everyone.
+/// Reports readiness without authentication. The response has no body, so that the reasons are not disclosed.
 pub(super) struct Readiness(pub(super) Vitals);
 
 impl Front for Readiness {

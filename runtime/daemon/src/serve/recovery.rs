@@ -1,10 +1,11 @@
-//! Going on after a failed write, such as that of a full disk, in the same process.
+//! In-process recovery from a failed write, for example on a full disk.
 //!
-//! The stores have stopped then, and reading goes on. As soon as a file can be written again, and a journal that was deleted
-//! is back, the daemon ends its node and begins another one on the same ground. A disk that fails again at once is given more
-//! time each time, and in the end the daemon gives up: a service manager starts it anew, and a person sees that.
+//! After such a failure the stores reject writes but still serve reads. Once the disk is writable again, and a deleted
+//! journal is back in place, the daemon replaces its node with a new incarnation. Repeated failures back off
+//! exponentially until the daemon exits, so that the service manager restarts it and an operator notices.
 //!
-//! A node of a cluster that has lost its lease is replaced in the same way, but at once and without a limit: that is no fault of its own.
+//! A cluster node that has lost its lease is replaced in the same way, but immediately and without a limit, because the
+//! node is not at fault.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -22,25 +23,25 @@ use super::incarnation::{Ground, Incarnation};
 use crate::notices;
 use crate::services::health::integrity::REBUILDING;
 
-/// How often it is asked whether the stores work, and whether the disk does.
+/// The interval between checks of the stores and the disk.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How much must fit on the disk, and into the limit of the databases, before the stores are opened anew.
+/// The free space required, both on disk and within the database size limit, before the stores are reopened.
 const ROOM_BYTES: u32 = 1024 * 1024;
 
-/// How often a node is begun anew, one soon after the other.
+/// Maximum number of restarts in quick succession.
 const TRIES_MAX: u32 = 10;
 
-/// Wait before the second of them; each further one waits twice as long.
+/// The delay before the second restart. It doubles with each further restart.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
-/// Longest wait between two of them.
+/// Maximum delay between restarts.
 const LONGEST_WAIT: Duration = Duration::from_mins(1);
 
-/// After this time without a try, the next one is the first again.
+/// The time without a restart after which the backoff resets.
 const CALM: Duration = Duration::from_mins(10);
 
-/// Tries that have followed each other.
+/// The backoff state of consecutive restarts.
 #[derive(Debug, Default)]
 struct Tries {
     count: u32,
@@ -48,7 +49,7 @@ struct Tries {
 }
 
 impl Tries {
-    /// How long to wait before the next one; nothing where there were enough.
+    /// Returns the delay before the next restart, or `None` if the limit is reached.
     fn next(&mut self, now: Duration) -> Option<Duration> {
         if now.saturating_sub(self.last) >= CALM {
             self.count = 0;
@@ -64,8 +65,8 @@ impl Tries {
     }
 }
 
-/// Begins a node anew whenever its stores have stopped. Answers only when it gives up, with the reason. It may be dropped at
-/// any time; then there may be no node.
+/// Restarts the node whenever its stores fail. Returns only when it gives up, with the reason. The future may be
+/// dropped at any time, which may leave `present` empty.
 pub(super) async fn keep_open(ground: &Ground, present: &mut Option<Incarnation>) -> UserError {
     let mut tries = Tries::default();
     loop {
@@ -106,13 +107,14 @@ pub(super) async fn keep_open(ground: &Ground, present: &mut Option<Incarnation>
     }
 }
 
-/// Waits until the stores have stopped, and answers why; nothing where the node is gone though they work.
+/// Waits until the stores fail or the lease is lost, and returns the error. Returns `None` if the node has stopped
+/// although its stores work.
 async fn failed(present: Option<&Incarnation>) -> Option<UserError> {
     loop {
         if present.is_some_and(|present| present.cluster.is_lost()) {
             return Some(StoreError::LeaseLost.into());
         }
-        // Looked at first: a node that is gone because of its stores finds them stopped.
+        // Check this first, so that a node that stopped because of its stores is reported as a store failure.
         let has_ended = present.is_some_and(Incarnation::has_ended);
         let failure = present.and_then(Incarnation::failure);
         if has_ended || failure.is_some() {
@@ -125,7 +127,7 @@ async fn failed(present: Option<&Incarnation>) -> Option<UserError> {
     }
 }
 
-/// Says why the daemon does not do its work, and what a person can do.
+/// Marks the daemon as not ready, and reports the failure and its remedy.
 fn hinder(ground: &Ground, failure: &UserError) {
     if failure.message == REBUILDING {
         notices::notice(REBUILDING);
@@ -149,12 +151,12 @@ fn hinder(ground: &Ground, failure: &UserError) {
     let why = because(&failure.message);
     notices::notice(&why);
     ground.manager.status(&why);
-    // That is told to tenants as well.
+    // Tenants can see this message, so it contains only the error's title.
     ground.vitals.hindered(because(failure.code.title));
 }
 
-/// Has a daemon that is to stop wait for a journal that was deleted, because its content goes with the process: until the file is back,
-/// and no longer than this.
+/// Delays shutdown for up to `patience` until a deleted journal is back in place, because the last copy of its content
+/// is lost when the process exits.
 pub(super) async fn wait_for_journal(ground: &Ground, patience: Duration) {
     let is_back = || ground.has_journal();
     if is_back() {
@@ -174,9 +176,9 @@ pub(super) async fn wait_for_journal(ground: &Ground, patience: Duration) {
     let _ = timeout(patience, waiting).await;
 }
 
-/// Whether there is room to go on.
+/// Whether the journal exists and there is enough free space to reopen the stores.
 async fn has_room(ground: &Ground, present: Option<&Incarnation>) -> bool {
-    // The node that there is has the last copy of a deleted journal open.
+    // The current node holds the last copy of a deleted journal open.
     if !ground.has_journal() {
         return false;
     }
@@ -193,7 +195,7 @@ async fn has_room(ground: &Ground, present: Option<&Incarnation>) -> bool {
     trying.await.is_ok_and(|tried| tried.is_ok())
 }
 
-/// Writes a file that has no name, and lets it go.
+/// Writes and syncs an unnamed temporary file to test for free space.
 fn try_disk(dir: PathBuf) -> io::Result<()> {
     let mut file = tempfile::tempfile_in(dir)?;
     for _ in 0..ROOM_BYTES / 4096 {
@@ -202,25 +204,25 @@ fn try_disk(dir: PathBuf) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Ends the node that there is, and begins another one.
+/// Stops the current incarnation and starts a new one.
 async fn begin_anew(ground: &Ground, present: &mut Option<Incarnation>) -> Result<(), UserError> {
     ground.gate.close();
     if let Some(stopped) = present.take() {
         ground
             .is_drained
             .store(stopped.jobs.is_drained(), Ordering::Relaxed);
-        // Other nodes own the jobs of a node that has lost its lease.
+        // If the lease is lost, other nodes own the jobs.
         if !stopped.cluster.is_lost() {
             stopped.drain(Duration::ZERO).await;
         }
-        // It tells once more why it has stopped.
+        // Closing only repeats the error that stopped it.
         let _ = stopped.close().await;
     }
     *present = Some(begin(ground).await?);
     Ok(())
 }
 
-/// Starts an incarnation, and retries for as long as a cluster's database is unavailable.
+/// Starts an incarnation, retrying for as long as the cluster's database is unavailable.
 pub(super) async fn begin(ground: &Ground) -> Result<Incarnation, UserError> {
     loop {
         match Box::pin(Incarnation::begin(ground)).await {

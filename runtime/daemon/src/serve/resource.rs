@@ -14,7 +14,7 @@ use crate::config::LiveConfig;
 
 const PATH: &str = "/.well-known/oauth-protected-resource";
 
-/// Serves the metadata without authentication, if the daemon has a provider.
+/// Serves the metadata without authentication, if an identity provider is configured.
 pub(super) struct ResourceMetadata {
     pub(super) serve: LiveConfig,
     pub(super) own_url: Arc<OnceLock<String>>,
@@ -29,7 +29,7 @@ impl Front for ResourceMetadata {
 
     fn respond(self: Arc<Self>, request: Request, _: InProcess) -> BoxFuture<'static, Response> {
         let serve = self.serve.now();
-        // A client accepts only the address that it has used.
+        // A client accepts the metadata only if it names the address that the client used.
         let scheme = self.own_url.get().and_then(|url| url.split(':').next());
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let requested = scheme

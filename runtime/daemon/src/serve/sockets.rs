@@ -1,4 +1,4 @@
-//! Where callers come in: the socket in the data directory, and the port for callers with a key.
+//! The daemon's listeners: the Unix socket in the data directory, and the TCP port for callers with an API key.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -12,13 +12,12 @@ use tokio::net::{TcpListener, UnixListener};
 
 use crate::boot;
 
-/// Longest path of a socket, in bytes: systems have room for 104 to 108, with a zero at the end.
+/// Maximum length of a socket path. Systems allow 104 to 108 bytes, including the terminating NUL.
 const SOCKET_BYTES_MAX: usize = 100;
 
-/// The file of a socket. It goes when the daemon lets go of it, unless another daemon has put its own there: one that gives
-/// the data directory back for a moment may lose it.
+/// A socket file that is removed on drop, unless another daemon has replaced it. That can happen if this daemon briefly
+/// releases the data directory.
 pub(super) struct SocketFile {
-    /// Where it lies.
     pub(super) path: PathBuf,
     inode: u64,
 }
@@ -27,14 +26,14 @@ impl Drop for SocketFile {
     fn drop(&mut self) {
         let is_own = fs::metadata(&self.path).is_ok_and(|about| about.ino() == self.inode);
         if is_own {
-            // A person may remove it at the same time.
+            // Someone else may have just removed it.
             let _ = fs::remove_file(&self.path);
         }
     }
 }
 
-/// Opens the socket in the data directory, which only the daemon's own user can reach. The directory is held, so a
-/// socket that lies there is left over from a daemon that was killed.
+/// Binds the Unix socket in the data directory, accessible only to the daemon's user. The directory is locked, so an
+/// existing socket was left by a killed daemon and is replaced.
 pub(super) fn listen_for_owner(data_dir: &Path) -> Result<(UnixListener, SocketFile), UserError> {
     let refused = |why: &dyn std::fmt::Display| {
         let message = format!(
@@ -65,7 +64,7 @@ pub(super) fn listen_for_owner(data_dir: &Path) -> Result<(UnixListener, SocketF
     Ok((listener, file))
 }
 
-/// Opens a port, and answers which one it got.
+/// Binds a TCP listener and returns it with its actual address.
 pub(super) async fn listen_at(address: SocketAddr) -> Result<(TcpListener, SocketAddr), UserError> {
     let refused = |error: io::Error| {
         let message =

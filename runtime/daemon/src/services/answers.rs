@@ -1,11 +1,11 @@
-//! What was answered to requests with an idempotency key, on record for a day.
+//! Stores the responses to requests with an idempotency key for one day.
 //!
-//! Each tenant has room for some answers, and for a new one its own oldest one goes: no tenant costs another one its answers.
-//! So it is known in memory when those of a tenant were given, from the first one on that a daemon keeps for it and until the
-//! last one is over. Of a tenant that sends no further key the last ones go with the next collection.
+//! Each tenant has its own capacity, and a new response evicts only that tenant's oldest. To do so, the daemon tracks
+//! the times of a tenant's responses in memory, from the first that it stores until the last has expired. If a tenant
+//! sends no more keys, garbage collection removes its last responses.
 //!
-//! In a cluster, a node claims a key's row before it runs the request. Each node counts the answers that it knows against the
-//! tenant's room, and removes a row only if it is still the one that it knows.
+//! In a cluster, a node claims a key's row before it runs the request. Each node counts only the responses that it
+//! knows of against the tenant's capacity, and removes a row only if it has not been replaced since.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,28 +22,27 @@ use serde::{Deserialize, Serialize};
 
 use super::peers::Peers;
 
-/// Most answers that are kept for one tenant.
+/// Maximum number of stored responses per tenant.
 const ANSWERS_MAX: usize = 1000;
 
-/// How long an answer is kept, in milliseconds.
 const KEPT_FOR: u64 = 24 * 60 * 60 * 1000;
 
-/// How long the claim of a live node lasts, in milliseconds. It ends earlier unless the node fails to release it.
+/// Maximum duration of a live node's claim. It is reached only if the node fails to release the claim.
 const CLAIMED_FOR: u64 = 10 * 60 * 1000;
 
-/// Old answers that go at most when a new one is kept: its caller waits for it.
+/// Maximum number of old responses evicted when a new one is stored, since the caller waits for this.
 const REMOVED_AT_ONCE: usize = 8;
 
-/// Answers that are read at once.
+/// The number of rows read per page.
 const PAGE_ROWS: usize = 100;
 
-/// An answer on record. Fields are only ever added at the end, with a default.
+/// A stored response or claim. New fields must be appended and have a default.
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
     at: Timestamp,
-    /// The answer; in a claim, the one that applies if the request is interrupted.
+    /// The response. In a claim, the response to use if the request is interrupted.
     given: Option<GivenAnswer>,
-    /// The node that is running the request, in a claim.
+    /// In a claim, the node that is running the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     holder: Option<NodeId>,
 }
@@ -54,10 +53,10 @@ impl Record {
     }
 }
 
-/// When the answers of a tenant were given, with their names, the oldest first.
+/// The times and row names of a tenant's responses, oldest first.
 type Ages = VecDeque<(Timestamp, String)>;
 
-/// The answers of a daemon.
+/// The daemon's cache of responses, by idempotency key.
 pub(crate) struct KeptAnswers {
     control: Arc<dyn ControlStore>,
     peers: Peers,
@@ -66,7 +65,6 @@ pub(crate) struct KeptAnswers {
 }
 
 impl KeptAnswers {
-    /// Over the store of a daemon's small facts.
     pub(crate) fn new(control: Arc<dyn ControlStore>, peers: Peers, clock: Arc<dyn Clock>) -> Self {
         Self {
             control,
@@ -76,7 +74,7 @@ impl KeptAnswers {
         }
     }
 
-    /// Reads how old the answers of a tenant are, whose names begin like this.
+    /// Loads the times of the responses whose row names have the tenant prefix `beginning`.
     async fn ages(&self, beginning: &str) -> Result<Ages, UserError> {
         let mut found = Vec::new();
         let mut after = beginning.to_owned();
@@ -90,7 +88,7 @@ impl KeptAnswers {
                 let version = row.version;
                 match Record::read(row) {
                     Ok(record) => found.push((record.at, name)),
-                    // It can be given to no request any more.
+                    // An unreadable record can never be replayed.
                     Err(_) => {
                         self.control.remove(ControlSpace::Answers, name, version).await?;
                     }
@@ -105,7 +103,7 @@ impl KeptAnswers {
         Ok(found.into())
     }
 
-    /// Returns a record with the version of its row; 0 and nothing if there is none.
+    /// Returns a row's version and record, or `(0, None)` if there is no such row.
     async fn read(&self, name: &str) -> Result<(u64, Option<Record>), UserError> {
         match self.control.get(ControlSpace::Answers, name.to_owned()).await? {
             Some(row) => Ok((row.version, Some(Record::read(&row)?))),
@@ -113,7 +111,7 @@ impl KeptAnswers {
         }
     }
 
-    /// Replaces a version of a row, and returns whether it was still the stored one.
+    /// Writes a row if it is still at `version`, and returns whether it succeeded.
     async fn write(&self, name: &str, version: u64, record: &Record) -> Result<bool, UserError> {
         let value = rmp_serde::to_vec(record).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         let name = name.to_owned();
@@ -123,7 +121,7 @@ impl KeptAnswers {
             .await?)
     }
 
-    /// Removes a row if its record meets a condition.
+    /// Removes a row if its record satisfies `condition`.
     async fn remove_if(&self, name: &str, condition: impl FnOnce(Record) -> bool) -> Result<(), UserError> {
         let (version, record) = self.read(name).await?;
         if record.is_some_and(condition) {
@@ -134,7 +132,7 @@ impl KeptAnswers {
         Ok(())
     }
 
-    /// Removes some of the answers of a tenant that are over, or for which there is no room.
+    /// Evicts some of a tenant's responses that have expired or exceed its capacity.
     async fn make_room(&self, ages: &mut Ages, now: Timestamp) -> Result<(), UserError> {
         for _ in 0..REMOVED_AT_ONCE {
             let is_needed = ages.len() > ANSWERS_MAX;
@@ -193,7 +191,7 @@ impl GivenAnswers for KeptAnswers {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(self.ages(&beginning).await?),
             };
-            // One that is over may have had the same name.
+            // An expired response may have had the same name.
             ages.retain(|(_, other)| *other != name);
             ages.push_back((at, name));
             self.make_room(ages, at).await
@@ -209,7 +207,7 @@ impl GivenAnswers for KeptAnswers {
     }
 }
 
-/// Removes the answers that are over, of all tenants.
+/// Removes the expired responses of all tenants.
 pub(crate) async fn forget_old(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserError> {
     let mut after = String::new();
     loop {
@@ -227,13 +225,13 @@ pub(crate) async fn forget_old(control: &dyn ControlStore, now: Timestamp) -> Re
     }
 }
 
-/// How the names of a tenant's answers begin. No tenant's name has a slash.
+/// Returns the prefix of a tenant's row names. Tenant names contain no slash.
 pub(super) fn beginning_of(tenant: Option<&TenantId>) -> String {
     format!("{}/", tenant.map_or("", TenantId::as_str))
 }
 
-/// Under which name an answer is on record. No key has a space, so no caller can make up the name of another one's answer; a
-/// slash may stand in both.
+/// Returns the row name for a key. The separator is a space, which keys cannot contain, so no caller can forge
+/// another's row name. A slash would not do, because both caller names and keys may contain one.
 fn name_of(key: &RequestKey) -> String {
     let beginning = beginning_of(key.tenant.as_ref());
     format!("{beginning}{} {}", key.caller, key.key)

@@ -1,6 +1,7 @@
-//! Works out what restoring a backup rolls back, by comparing it with the data that it replaces.
+//! Determines what restoring a backup would roll back, by comparing the backup with the current data.
 //!
-//! That data is often damaged, so each part is compared separately, and a part that cannot be read is named instead.
+//! The current data is often damaged, so each part is compared separately, and an unreadable part is reported as a
+//! problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -22,7 +23,7 @@ use serde::Serialize;
 
 use super::keys::Keys;
 
-/// Rows that are read at once.
+/// The number of rows read per page.
 const PAGE_ROWS: usize = 1000;
 
 /// Everything that a restore rolls back. A part is `None` if it could not be compared.
@@ -89,7 +90,7 @@ pub struct FleetChanges {
 }
 
 impl Rollback {
-    /// Compares a backup with the data in `dir`. Returns `None` if there is none. Blocks on the disk.
+    /// Compares a backup with the data in `dir`, or returns `None` if `dir` has no data. Performs blocking I/O.
     pub async fn of(backup: &Unpacked, dir: &Path, clock: &Arc<dyn Clock>) -> Option<Self> {
         let current = backup::current_data(dir)?;
         let restored = backup.path();
@@ -114,7 +115,7 @@ impl Rollback {
         Some(rollback)
     }
 
-    /// Whether the compared data has nothing of the backup, as when a daemon has started on an empty volume.
+    /// Whether the current data has nothing in common with the backup, as when a daemon has started on an empty volume.
     fn is_unrelated(&self, jobs_in_backup: u64) -> bool {
         let (Some(journal), Some(control)) = (&self.journal, &self.control) else {
             return false;
@@ -125,7 +126,7 @@ impl Rollback {
     }
 }
 
-/// Whether a backup is that of a node in a fleet.
+/// Whether a backup was taken from a node in a fleet.
 pub fn is_of_fleet(backup: &Unpacked) -> bool {
     backup.path().join(FOLDER).exists()
 }
@@ -137,7 +138,7 @@ struct Sides<'a> {
 }
 
 impl Sides<'_> {
-    /// Returns the changes to one entry of the directory, or records why they are unknown.
+    /// Returns the changes to one directory entry, or adds the reason why they are unknown to `problems`.
     fn compared<T>(
         &self,
         entry: &str,
@@ -261,7 +262,7 @@ impl Learned {
     }
 }
 
-/// Returns the keys that are valid now, by ID.
+/// Returns the currently valid API keys, by ID.
 async fn keys(
     control: Option<&Arc<ControlDb>>,
     clock: &Arc<dyn Clock>,

@@ -1,10 +1,12 @@
-//! Bundles that tenants push, and the version for which each name stands.
+//! Storage and versioning of the bundles that tenants push.
 //!
-//! A name points to an address and can be moved; a job keeps the address on which it began. Bodies are in the file store, and names
-//! in control rows. Every request reads the rows, so a change on one node of a cluster applies to all others at once.
+//! A bundle name is a movable pointer to a content address; a job stays on the address that it started with. Blobs are
+//! in the file store, and names are in control rows. Every request reads the rows, so a change on one node of a cluster
+//! applies to all nodes immediately.
 //!
-//! A sweep lists bodies, then reads the rows, and removes a body only if it was not used since the listing. A push stores its body
-//! before and after it writes the row. So no sweep on another node removes the body of an acknowledged push.
+//! A sweep lists the blobs, then reads the rows, and removes a blob only if it has not been used since the listing. A
+//! push stores its blob both before and after it writes the row. A sweep on another node therefore never removes the
+//! blob of an acknowledged push.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -29,35 +31,35 @@ use crate::bundles::archive;
 use crate::config::LiveConfig;
 use crate::services::files::Files;
 
-/// Most bundles of one tenant.
+/// Maximum number of bundles per tenant.
 const BUNDLES_MAX: usize = 100;
 
-/// Most versions of a bundle that are kept.
+/// Maximum number of stored versions per bundle.
 const VERSIONS_MAX: usize = 20;
 
-/// Most versions of a bundle to which its name can be led back. There are more versions, so one can always go.
+/// Maximum length of a bundle's rollback history. It is below the version limit, so some version can always be evicted.
 const USED_MAX: usize = 10;
 
-/// Records that are read at once.
+/// The number of rows read per page.
 const PAGE_ROWS: usize = 100;
 
-/// The maximum number of attempts to change a record that other nodes are changing too.
+/// Maximum number of attempts to update a record that other nodes are also updating.
 const ATTEMPTS_MAX: usize = 32;
 
-/// How long a sweep in a cluster spares a body without a record, in milliseconds: another node may be pushing it.
+/// The time for which a sweep in a cluster spares an unreferenced blob, which another node may be pushing.
 const PUSH_MS: u64 = 60_000;
 
-/// What is on record of a name. Fields are only ever added at the end, with a default.
+/// The stored record of a bundle name. New fields must be appended and have a default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Record {
-    /// The versions that are kept, the oldest first.
+    /// The stored versions, oldest first.
     versions: Vec<BundleVersion>,
-    /// The addresses for which the name has stood; the last one is in use.
+    /// The addresses that the name has pointed to. The last one is in use.
     used: Vec<Digest>,
 }
 
 impl Record {
-    /// Takes in a version, if it is new, and answers with it.
+    /// Adds a version unless it already exists, and returns it.
     fn push(&mut self, address: Digest, now: Timestamp) -> BundleVersion {
         if let Some(known) = self.version(address) {
             return known;
@@ -81,7 +83,7 @@ impl Record {
         version
     }
 
-    /// Lets the name stand for a version; nothing where there is none with this address.
+    /// Points the name to the version with this address. Returns `None` if there is no such version.
     fn promote(&mut self, address: Digest) -> Option<BundleVersion> {
         let version = self.version(address)?;
         if self.used.last() != Some(&address) {
@@ -92,7 +94,7 @@ impl Record {
         Some(version)
     }
 
-    /// Lets the name stand for the version before; nothing where there is none.
+    /// Points the name back to its previous version. Returns `None` if there is none.
     fn rollback(&mut self) -> Option<BundleVersion> {
         let [.., before, _] = *self.used else {
             return None;
@@ -109,43 +111,43 @@ impl Record {
 
 /// The versions of a pushed bundle.
 pub(crate) struct Versions {
-    /// The oldest first.
+    /// All versions, oldest first.
     pub(crate) all: Vec<BundleVersion>,
     pub(crate) in_use: BundleVersion,
     /// Whether the name can be rolled back.
     pub(crate) has_earlier: bool,
 }
 
-/// A record, and how often it was written.
+/// A record with the version of its control row.
 #[derive(Debug, Clone, Default)]
 struct Known {
     record: Record,
     version: u64,
-    /// Whether what is on record cannot be read, so that there is no version until another one is pushed.
+    /// Whether the row is unreadable, in which case the bundle has no versions until the next push.
     is_damaged: bool,
 }
 
-/// Whether an open job of a tenant runs on a bundle of this name.
+/// A callback that checks whether an open job of a tenant uses the bundle with the given name.
 pub type RunsOn = Arc<dyn Fn(TenantId, String) -> Answer<'static, bool> + Send + Sync>;
 
-/// The bundles that tenants have pushed to a daemon. Clones are the same.
+/// The bundles that tenants have pushed to a daemon. Clones share their state.
 #[derive(Clone)]
 pub struct PushedBundles(Arc<Shared>);
 
 struct Shared {
     control: Arc<dyn ControlStore>,
     files: Files,
-    /// What the operator has listed, which comes first.
+    /// The settings that list the operator's bundles, which take precedence over pushed ones.
     serve: LiveConfig,
     clock: Arc<dyn Clock>,
     /// The names of the rows that were damaged when they were last read.
     damaged: Mutex<BTreeSet<String>>,
-    /// Held by the one request of this process that changes something.
+    /// Serializes this process's changes.
     changing: tokio::sync::Mutex<()>,
 }
 
 impl PushedBundles {
-    /// Checks that the records can be read.
+    /// Opens the service, and fails if the records cannot be read.
     pub async fn open(
         control: Arc<dyn ControlStore>,
         files: Files,
@@ -184,7 +186,7 @@ impl PushedBundles {
         }))
     }
 
-    /// Returns the version in use of each of a tenant's bundles that can be read.
+    /// Returns the active version of each of a tenant's bundles, skipping unreadable ones.
     pub async fn in_use(&self, tenant: &TenantId) -> Result<Vec<Bundle>, UserError> {
         let known = self.0.records(Some(tenant)).await?;
         let mut places = Vec::new();
@@ -199,18 +201,18 @@ impl PushedBundles {
             .map_err(|error| UserError::new(&codes::DEFECT, error))
     }
 
-    /// The bundles whose records cannot be read, each behind its tenant and a slash.
+    /// Returns the bundles whose records cannot be read, as `TENANT/NAME`.
     pub fn damaged(&self) -> Vec<String> {
         self.0.damaged().iter().cloned().collect()
     }
 
-    /// Removes the bodies of versions and bundles that are gone.
+    /// Removes the blobs of deleted versions and bundles.
     pub async fn collect(&self) -> Result<(), UserError> {
         let _alone = self.0.changing.lock().await;
         self.0.sweep(None, &Record::default()).await
     }
 
-    /// The bundles as one caller may change them. One on which open jobs run is not removed.
+    /// Returns the bundle API for `caller`. It does not remove a bundle for which `runs_on` reports open jobs.
     pub fn control(&self, caller: &Caller, runs_on: RunsOn) -> Arc<dyn BundleControl> {
         Arc::new(BundleDesk {
             shared: Arc::clone(&self.0),
@@ -247,7 +249,7 @@ impl Shared {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reads the record of a name. That of an unknown name has version 0.
+    /// Reads the record of a name. An unknown name yields an empty record with version 0.
     async fn record(&self, tenant: &TenantId, name: &str) -> Result<Known, UserError> {
         let row = row_of(tenant, name);
         if row.len() > ControlRow::NAME_BYTES_MAX || row.contains('\0') {
@@ -261,7 +263,7 @@ impl Shared {
         Ok(known.unwrap_or_default())
     }
 
-    /// Reads the records of one tenant or of all, by the names of their rows.
+    /// Reads the records of one tenant or of all tenants, keyed by row name.
     async fn records(&self, tenant: Option<&TenantId>) -> Result<BTreeMap<String, Known>, UserError> {
         let prefix = tenant.map_or_else(String::new, |tenant| row_of(tenant, ""));
         let mut known = BTreeMap::<String, Known>::new();
@@ -297,8 +299,8 @@ impl Shared {
         })
     }
 
-    /// Removes the bodies of one tenant or of all that no record names; those of a record that was just `removed` even if they are
-    /// new. A tenant with a damaged record keeps all: it may name any.
+    /// Removes the unreferenced blobs of one tenant or of all tenants. Blobs of the just `removed` record get no grace
+    /// period. Nothing is removed for a tenant with a damaged record, which may refer to any blob.
     async fn sweep(&self, tenant: Option<&TenantId>, removed: &Record) -> Result<(), UserError> {
         let filter = FileFilter {
             kind: FileKind::Bundle,
@@ -325,17 +327,16 @@ fn changed_elsewhere() -> UserError {
     UserError::new(&codes::SERVER_BUSY, "another process is changing this bundle")
 }
 
-/// The bundles of one tenant.
+/// The bundle API of one caller, scoped to its tenant.
 struct BundleDesk {
     shared: Arc<Shared>,
     tenant: TenantId,
-    /// Who asks.
     caller: Caller,
     runs_on: RunsOn,
 }
 
 impl BundleDesk {
-    /// What is on record of what the caller does with a bundle.
+    /// Builds the audit log entry for a command on a bundle.
     fn entry(&self, command: &str, name: &str) -> AuditEntry {
         let by = (&self.caller, self.shared.clock.now());
         AuditEntry {
@@ -355,7 +356,7 @@ impl BundleDesk {
             .collect()
     }
 
-    /// Refuses a new bundle under a name that would not lead to it, or for which there is no room.
+    /// Rejects a push if a configured or built-in bundle has the name, or if the tenant has reached its bundle limit.
     async fn demand_room(&self, name: &str) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::BUNDLE_INVALID, message));
         if self.listed().contains_key(name) {
@@ -378,7 +379,7 @@ impl BundleDesk {
         Ok(())
     }
 
-    /// Changes the record of a name, durably and with an audit entry, and returns the row of the version that `change` returns.
+    /// Updates the record of a name durably, with an audit entry. Returns the row of the version that `change` returns.
     async fn change(
         &self,
         command: &str,
@@ -416,13 +417,13 @@ impl BundleDesk {
         Err(changed_elsewhere())
     }
 
-    /// Takes in a bundle that was read.
+    /// Stores a validated bundle as a version of `name`.
     async fn take(&self, name: &str, body: Blob) -> Result<BundleRow, UserError> {
         let shared = &self.shared;
         let tenant = &self.tenant;
         let _alone = shared.changing.lock().await;
         self.demand_room(name).await?;
-        // A caller that interrupts each of its pushes would otherwise fill the store.
+        // Sweep first, or a caller that interrupts every push could fill the store.
         shared.sweep(Some(tenant), &Record::default()).await?;
         let put = |bytes_max| {
             shared
@@ -439,7 +440,7 @@ impl BundleDesk {
         Ok(row)
     }
 
-    /// Removes the record of a name, durably, and returns it.
+    /// Durably removes the record of a name, and returns it.
     async fn forget(&self, name: &str) -> Result<Record, UserError> {
         for _ in 0..ATTEMPTS_MAX {
             let Known { record, version, .. } = self.shared.record(&self.tenant, name).await?;
@@ -466,7 +467,7 @@ impl BundleDesk {
         Err(changed_elsewhere())
     }
 
-    /// Moves a name, and tells of the version for which it stands then.
+    /// Points a name to another version, and returns that version.
     async fn moved(
         &self,
         command: &str,
@@ -573,12 +574,12 @@ impl BundleControl for BundleDesk {
     }
 }
 
-/// The name of the row of a bundle. No tenant's name has a slash.
+/// Returns the name of a bundle's control row. Tenant names contain no slash.
 fn row_of(tenant: &TenantId, name: &str) -> String {
     format!("{tenant}/{name}")
 }
 
-/// The names of a tenant's bundles, with what is known of each.
+/// Returns the names and records of a tenant's bundles.
 fn of_tenant<'a>(
     known: &'a BTreeMap<String, Known>,
     tenant: &TenantId,

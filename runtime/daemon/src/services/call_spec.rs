@@ -1,4 +1,4 @@
-//! The job of a plain call of the model endpoint.
+//! The job spec of a plain call to the model endpoint.
 
 use std::sync::LazyLock;
 
@@ -8,14 +8,15 @@ use anthill_contracts::ports::conversations::check_label;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use serde_json::json;
 
-/// What the jobs of all calls have in common.
+/// The settings shared by all such jobs.
 pub(super) static CALL_SPEC: LazyLock<JobSpec> = LazyLock::new(|| {
     let spec =
         json!({ "name": "model-call", "goal": "", "bundle": CALL_BUNDLE, "knowledge": { "use": false } });
     serde_json::from_value(spec).expect("it is a valid job")
 });
 
-/// Whether a job is a plain call. Anyone may name the calls' bundle, but a job with any setting of its own can run agents.
+/// Whether a job is a plain call. Checking the bundle is not enough: anyone may name it, and a job with any other
+/// custom setting can run agents.
 pub(super) fn is_call(spec: &JobSpec) -> bool {
     if spec.bundle != CALL_SPEC.bundle {
         return false;
@@ -33,10 +34,11 @@ pub(super) fn is_call(spec: &JobSpec) -> bool {
     *spec == plain
 }
 
-/// The start of the labels of a call whose request gives its end user several names.
+/// The prefix of the labels that are added if a request names its end user in several ways.
 pub(super) const USER_ALIAS: &str = "user-alias";
 
-/// Returns the name under which a call's end user is stored. A call may name one that a job could not have, such as a long one.
+/// Returns the name under which a call's end user is stored. A name that is invalid for a job, for example because it
+/// is too long, is hashed.
 pub(super) fn stored_user(user: &str) -> String {
     match check_label("user", user) {
         Ok(()) => user.to_owned(),

@@ -31,24 +31,23 @@ mod relay;
 
 pub(crate) use relay::{Feed, FeedAddress};
 
-/// How long a node tries to remove its row when it leaves. After that, the others expire it.
+/// The time that a node spends trying to remove its row when it leaves. If that fails, the other nodes expire it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The arguments of [`Cluster::join`].
 pub struct ClusterArguments {
-    /// An id that was never used.
+    /// A fresh ID that no node has used before.
     pub node_id: NodeId,
     /// The node's card, which states its lease period.
     pub card: NodeCard,
-    /// A handle that reports an outage.
+    /// A handle whose operations fail during a database outage.
     pub prompt: Arc<dyn Coordinator>,
-    /// A handle that waits through an outage.
+    /// A handle whose operations retry until an outage ends.
     pub patient: Arc<dyn Coordinator>,
-    /// The clock.
     pub clock: Arc<dyn Clock>,
 }
 
-/// One membership, from joining until the node leaves or loses its lease. Clones share it.
+/// A handle to a node's cluster membership, which lasts until the node leaves or loses its lease.
 #[derive(Clone)]
 pub struct Cluster(Arc<Membership>);
 
@@ -64,7 +63,7 @@ struct Membership {
     is_lost: watch::Sender<bool>,
     wake: Notify,
     jobs: AtomicU64,
-    /// Held while the card is written.
+    /// Serializes writes of the card.
     card_turn: tokio::sync::Mutex<()>,
     changes: changes::Changes,
     commands: commands::Commands,
@@ -81,12 +80,12 @@ struct State {
     silent: Vec<(NodeId, Departure)>,
     /// When the last successful poll was sent.
     polled_at: Duration,
-    /// When the node last had a reason to poll faster.
+    /// The last time that the node had a reason to poll faster.
     hurried_at: Option<Duration>,
 }
 
 impl Cluster {
-    /// Returns the membership of a node that has its store to itself.
+    /// Creates the membership of a standalone node, which does not share its store.
     pub fn alone(node_id: NodeId, clock: Arc<dyn Clock>) -> Self {
         let tables = Arc::new(MemoryCoordinator::default());
         let card = NodeCard::default();
@@ -103,7 +102,7 @@ impl Cluster {
         cluster
     }
 
-    /// Joins the nodes of a shared store, and renews the lease until [`Self::leave`].
+    /// Joins the cluster of a shared store, and renews the lease until [`Self::leave`].
     pub async fn join(arguments: ClusterArguments) -> Result<Self, UserError> {
         let node_id = arguments.node_id;
         let card = arguments.card.clone();
@@ -125,7 +124,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Stops trusting the lease, drops the handlers and removes the node, which frees its jobs without blaming them.
+    /// Invalidates the lease, drops the handlers and removes the node. Its jobs are released without being suspected of
+    /// a crash.
     pub async fn leave(&self) {
         self.end();
         let mut tasks = std::mem::take(&mut *lock(&self.0.tasks));
@@ -142,17 +142,16 @@ impl Cluster {
         }
     }
 
-    /// Returns the id of this node.
     pub fn node_id(&self) -> NodeId {
         self.0.node_id
     }
 
-    /// Returns the coordinator for callers' requests, which reports an outage.
+    /// Returns the coordinator for callers' requests, which fails during an outage.
     pub fn coordinator(&self) -> &Arc<dyn Coordinator> {
         &self.0.prompt
     }
 
-    /// Returns the coordinator for background work, which waits through an outage.
+    /// Returns the coordinator for background work, which retries until an outage ends.
     pub fn patient(&self) -> &Arc<dyn Coordinator> {
         &self.0.patient
     }
@@ -167,7 +166,7 @@ impl Cluster {
         self.0.polls.subscribe()
     }
 
-    /// Returns the cards of the nodes of the last poll.
+    /// Returns the cards of the nodes seen in the last poll.
     pub fn cards(&self) -> Arc<BTreeMap<NodeId, NodeCard>> {
         Arc::clone(&self.state().cards)
     }
@@ -177,7 +176,7 @@ impl Cluster {
         self.state().card.clone()
     }
 
-    /// Changes this node's card. The lease period stays as it is.
+    /// Updates this node's card. The lease period cannot be changed.
     pub async fn update_card(&self, change: impl FnOnce(&mut NodeCard)) -> Result<(), UserError> {
         let _turn = self.0.card_turn.lock().await;
         let old = self.card();
@@ -197,17 +196,17 @@ impl Cluster {
         self.0.jobs.store(jobs, Ordering::Relaxed);
     }
 
-    /// Returns the trust in the lease, for the gate.
+    /// Returns the handle through which the gate checks that the lease is valid.
     pub fn trust(&self) -> Trust {
         self.0.trust.clone()
     }
 
-    /// Whether the lease is trusted now.
+    /// Whether this node currently considers its lease valid.
     pub fn is_trusted(&self) -> bool {
         self.0.trust.holds()
     }
 
-    /// Waits until the lease is trusted.
+    /// Waits until the lease is valid.
     pub async fn trusted(&self) {
         self.0.trust.wait().await;
     }
@@ -219,7 +218,7 @@ impl Cluster {
 
     /// Waits until the membership has ended.
     pub async fn lost(&self) {
-        // The sender lives in `self`.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.0.is_lost.subscribe().wait_for(|is_lost| *is_lost).await;
     }
 
@@ -229,13 +228,13 @@ impl Cluster {
         state.cards.contains_key(&node_id) && !state.lease.is_overdue(node_id)
     }
 
-    /// Returns the live node with the lowest rank; `None` while this node does not trust its lease.
+    /// Returns the live node with the lowest rank, or `None` while this node's lease is not valid.
     pub fn leader(&self) -> Option<NodeId> {
         let first = self.0.polls.borrow().nodes.first().map(|node| node.node_id);
         first.filter(|_| self.is_trusted())
     }
 
-    /// Whether this node does the work that only one may do.
+    /// Whether this node is the leader, which runs the cluster's singleton tasks.
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.0.node_id)
     }
@@ -244,7 +243,7 @@ impl Cluster {
         lock(&self.0.state)
     }
 
-    /// Changes the lease and passes its trust on to the gate.
+    /// Updates the lease and propagates its validity to the gate.
     fn with_lease<T>(&self, change: impl FnOnce(&mut NodeLease) -> T) -> T {
         let lease = &mut self.state().lease;
         let outcome = change(lease);
@@ -257,7 +256,7 @@ impl Cluster {
         self.0.is_lost.send_replace(true);
     }
 
-    /// Runs a task until the membership ends. A panic ends the membership, so the daemon joins again.
+    /// Runs a task until the membership ends. A panic ends the membership, which makes the daemon rejoin.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let cluster = self.clone();
         lock(&self.0.tasks).spawn(async move {
@@ -270,7 +269,7 @@ impl Cluster {
 }
 
 impl Membership {
-    /// Returns a membership that is not shared.
+    /// Creates a standalone membership.
     fn new(arguments: ClusterArguments) -> Self {
         let state = State {
             lease: NodeLease::new(arguments.node_id, Duration::from_millis(arguments.card.lease_ms)),
@@ -306,7 +305,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The error of a command that only a cluster has.
+/// Returns the error for a command that requires a cluster.
 pub fn no_cluster() -> UserError {
     let message =
         "this node does not belong to a cluster: the command needs daemons that were started with `--store`";

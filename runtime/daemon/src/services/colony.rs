@@ -1,7 +1,6 @@
-//! The colony of this process, as a daemon lets its callers use it: the one place where services are put together for a
-//! caller.
+//! The daemon's service provider: the single place where services are assembled for a caller.
 //!
-//! Each service is asked for a view that belongs to the caller, so what a request holds can reach nothing else.
+//! Each service supplies a view that is scoped to the caller, so a request cannot access anything else.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -35,38 +34,35 @@ use crate::services::keys::Keys;
 use crate::services::private_paths::PrivatePaths;
 use crate::services::upkeep::UpkeepService;
 
-/// The seconds of an outage after which a request in flight fails.
+/// The number of consecutive one-second checks of an outage after which an in-flight request fails.
 const OUTAGE_CHECKS: u32 = 2;
 
-/// The services of a daemon.
+/// The services of one incarnation of the daemon.
 pub(crate) struct LocalGate {
-    /// Jobs of its node.
     pub(crate) jobs: JobService,
-    /// What was learned, to look at.
+    /// Read access to the knowledge base.
     pub(crate) knowledge: KnowledgeService,
-    /// What changes it.
+    /// The knowledge actor, which applies changes.
     pub(crate) teaching: KnowledgeHandle,
-    /// Documents that callers send.
+    /// Documents that callers upload.
     pub(crate) uploads: Files,
-    /// How many of them each tenant may keep.
+    /// The current `[serve]` settings, including each tenant's upload limit.
     pub(crate) serve: LiveConfig,
-    /// Bundles that callers push.
     pub(crate) bundles: PushedBundles,
-    /// Their new versions on the way into use.
+    /// Staged rollouts of new bundle versions.
     pub(crate) rollouts: Arc<Rollouts>,
-    /// By which callers are known.
+    /// The API keys.
     pub(crate) keys: Keys,
-    /// Workers, and calls of the model endpoint.
+    /// SDK workers and the model endpoint.
     pub(crate) gateway: GatewayService,
     /// Reports on the running daemon.
     pub(crate) inspector: Arc<Inspector>,
-    /// Work that is held back.
     pub(crate) holds: HoldService,
-    /// What tenants do and spend.
+    /// The activity and spending of tenants.
     pub(crate) tenants: TenantService,
-    /// What keeps the daemon in order.
+    /// Reloads, garbage collection and diagnostics.
     pub(crate) upkeep: UpkeepService,
-    /// The other daemons that share what they learn.
+    /// The fleet of daemons that share knowledge.
     pub(crate) fleet: FleetService,
     /// The paths that callers must not see.
     pub(crate) private_paths: PrivatePaths,
@@ -119,17 +115,17 @@ impl LocalGate {
     }
 }
 
-/// The gate of a daemon, which may lead to other services while the daemon runs, or to none. Clones are the same gate.
+/// A shared handle to the daemon's current services, which may be replaced or absent while the daemon runs.
 #[derive(Clone, Default)]
 pub(crate) struct LiveGate(Arc<Mutex<Option<Arc<LocalGate>>>>);
 
 impl LiveGate {
-    /// Leads to these services from now on. What requests under way hold of earlier ones stays theirs.
+    /// Routes new requests to `services`. In-flight requests continue to use the previous services.
     pub(crate) fn open(&self, services: LocalGate) {
         self.lead_to(Some(Arc::new(services)));
     }
 
-    /// Leads to none. Callers are told to come again.
+    /// Removes the services. New requests fail with a retryable error.
     pub(crate) fn close(&self) {
         self.lead_to(None);
     }
@@ -173,7 +169,8 @@ impl ColonyGate for LiveGate {
     }
 
     fn outage(&self) -> BoxFuture<'static, UserError> {
-        // Thousands of long polls would each check every second.
+        // Without a database there are no outages. Skip the loop, or thousands of long polls would each check every
+        // second.
         if self
             .services()
             .is_some_and(|services| services.upkeep.database.is_none())

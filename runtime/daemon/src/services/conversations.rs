@@ -1,8 +1,10 @@
-//! Runs the conversations that have work. An idle one is only rows in the control store.
+//! Runs the conversations that have pending work. An idle conversation exists only as rows in the control store.
 //!
-//! A conversation has no owner: any node may advance it, because an entry is appended only if its number is still free and all
-//! other steps are idempotent. The node that takes a message does so at once. A stored wake makes the leader follow, in case that
-//! node fails. A lease was rejected, because it would need the same idempotence after a takeover, and forwarding besides.
+//! A conversation has no owner: any node may advance it, because an entry is appended only if its number is still free,
+//! and all other steps are idempotent. The node that accepts a message advances it immediately. A stored timer (a
+//! "wake") makes the leader take over if that node fails.
+//!
+//! Leases are not used, because they would need the same idempotence after a takeover, plus request forwarding.
 
 use std::collections::{BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;
@@ -41,10 +43,10 @@ pub(crate) mod writes;
 
 const WAKES: ControlSpace = ControlSpace::ConversationWakes;
 const TICK: Duration = Duration::from_secs(1);
-/// How long the leader leaves new work to the node that has accepted it.
+/// The time for which the leader leaves new work to the node that accepted it.
 const GRACE_MS: u64 = 3000;
 
-/// A conversation, with the name of a row that says that it has work.
+/// A conversation, and the name of the timer row that marks it as having work.
 type Wake = (Address, String);
 
 /// The conversations of all tenants.
@@ -106,7 +108,7 @@ impl ConversationService {
         futures::future::join(sweeping, self.supervise()).await;
     }
 
-    /// Keeps one driver for each conversation that has wakes.
+    /// Runs one driver for each conversation that has pending wakes.
     async fn supervise(self: &Arc<Self>) {
         let mut woken = self.woken.lock().await;
         let mut active: HashMap<Address, BTreeSet<String>> = HashMap::new();
@@ -130,7 +132,7 @@ impl ConversationService {
         }
     }
 
-    /// After a failure the wakes stay, so the leader tries again.
+    /// Runs the driver of one conversation. After a failure the wakes remain stored, so the leader retries.
     async fn serve(
         self: Arc<Self>,
         address: Address,
@@ -168,26 +170,27 @@ impl ConversationService {
         }
     }
 
-    /// Stores a wake, and returns its name. `seq` keeps a driver that has not seen that entry from removing it.
+    /// Stores a wake and returns its row name. The name includes `seq`, so that a driver that has not seen that entry
+    /// cannot remove it.
     async fn schedule(&self, address: &Address, due: Timestamp, seq: u64) -> Result<String, StoreError> {
         let name = format!("{:020}/{}/{seq}", due.0, address.id);
         rows::save(&*self.logs.control, WAKES, &name, 0, address).await?;
         Ok(name)
     }
 
-    /// Has a conversation looked at within a minute, in case this node fails between an entry and its wake.
+    /// Schedules a wake within a minute, in case this node fails between appending an entry and storing its wake.
     async fn revisit(&self, address: &Address) -> Result<(), StoreError> {
         let due = (self.logs.clock.now().0 + 30_000).next_multiple_of(30_000);
         self.schedule(address, Timestamp(due), 0).await.map(drop)
     }
 
-    /// Makes sure that the entries up to `seq` are acted on.
+    /// Ensures that the entries up to `seq` are processed.
     async fn wake(&self, address: &Address, seq: u64) -> Result<(), StoreError> {
         let grace = if self.cluster.is_shared() { GRACE_MS } else { 0 };
         let name = self
             .schedule(address, Timestamp(self.logs.clock.now().0 + grace), seq)
             .await?;
-        // If the queue is full, the leader finds the row.
+        // If the queue is full, the leader's sweep finds the row.
         let _ = self.wakes.try_send((address.clone(), name));
         Ok(())
     }

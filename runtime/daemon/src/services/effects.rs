@@ -1,4 +1,5 @@
-//! The writes of a job in words, so that two jobs can be compared whether they made, drafted or inherited them.
+//! Describes a job's writes as text, so that two jobs can be compared whether they executed, drafted or inherited the
+//! writes.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::call::CallState;
@@ -8,7 +9,7 @@ use anthill_contracts::ports::store::{Store, StoreError};
 /// Maximum number of a job's ledger entries that are read.
 const CALLS_MAX: usize = 1000;
 
-/// Returns the tool and the arguments of each write, sorted. One without effect is marked.
+/// Returns the tool and arguments of each write, sorted. Writes that were not made or are in doubt are marked.
 pub(super) async fn of(store: &dyn Store, job_id: JobId) -> Result<Vec<(String, String)>, StoreError> {
     let calls = store
         .calls(CallFilter {

@@ -21,26 +21,27 @@ pub(crate) mod inputs;
 /// The directory in a node's data directory that caches uploads and bundles.
 const CACHE: &str = "cache";
 
-/// The time between two trims of the cache.
+/// The interval between cache trims.
 const TRIM_INTERVAL: Duration = Duration::from_mins(10);
 
-/// The minimum age of what a trim deletes, in milliseconds: younger data may belong to a write in flight.
+/// Minimum age of the data that a trim deletes. Younger data may belong to a write in flight.
 const TRIM_AGE_MS: u64 = 60 * 60 * 1000;
 
-/// The file store, and its part on this machine. Clones are the same.
+/// A handle to the file store and its local directory.
 #[derive(Clone)]
 pub struct Files {
-    /// The store for requests.
+    /// The store handle used for requests.
     pub(crate) store: Arc<dyn FileStore>,
-    /// The local directory, which also receives archives.
+    /// The local directory, which also receives incoming archives.
     pub(crate) local: Arc<UploadFolder>,
-    /// The same store, in a cluster.
+    /// The concrete store underlying `store` in a cluster, and `None` otherwise.
     shared: Option<PgFiles>,
     data_dir: PathBuf,
 }
 
 impl Files {
-    /// Opens the files of a data directory that this process holds, or those of a cluster. Blocks on the disk.
+    /// Opens the files of a data directory that this process has locked, or of a cluster if `database` is given.
+    /// Performs blocking I/O.
     pub fn open(data_dir: &Path, database: Option<&Database>) -> Result<Self, StoreError> {
         let root = database.map_or_else(|| data_dir.to_owned(), |_| data_dir.join(CACHE));
         let local = Arc::new(UploadFolder::open(&root)?);
@@ -63,7 +64,7 @@ impl Files {
         self.shared.is_some()
     }
 
-    /// Whether a path without links is in a directory that holds the uploads of all tenants.
+    /// Whether a canonical path is inside a directory that contains the uploads of all tenants.
     pub(crate) fn holds(&self, path: &Path) -> bool {
         self.local.holds(path) || (self.is_shared() && path.starts_with(&self.data_dir))
     }
@@ -121,7 +122,7 @@ impl Files {
         Ok(())
     }
 
-    /// Trims at intervals. Every node does, because only one collects garbage.
+    /// Trims the cache periodically. Every node must do this itself, because only one node runs garbage collection.
     pub(crate) async fn keep_trimming(self, clock: Arc<dyn Clock>) {
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
@@ -132,7 +133,7 @@ impl Files {
     }
 }
 
-/// Copies the uploads and pushed bundles of a data directory that this process holds to a database, verifies the copies, and returns
+/// Copies the uploads and pushed bundles of a locked data directory to a database, verifies the copies, and returns
 /// their number. A repeated call copies only what is missing.
 pub async fn import(data_dir: &Path, database: &Database) -> Result<u64, UserError> {
     let source = DirectoryFiles::new(Arc::new(UploadFolder::open(data_dir)?));

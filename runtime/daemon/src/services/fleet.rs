@@ -1,10 +1,10 @@
-//! A daemon in its fleet: links to the other nodes, and what the parts of the daemon have to do with them.
+//! Connects a daemon to its fleet, and routes events between the links and the daemon's components.
 //!
-//! Commands take a node into a fleet beside its running daemon, and revoke others there. So the folder of the fleet is looked
-//! at again and again, by a thread that may wait for the disk; without a fleet a daemon does nothing else here.
+//! Separate commands can join a node to a fleet, or revoke other nodes, while its daemon is running. The fleet folder
+//! is therefore polled, on a thread that may block on the disk. Without a fleet, polling is all that this module does.
 //!
-//! The links belong to an incarnation. What one of them knows may be lost to the next, as after a full disk, and new links
-//! tell that one of every node anew. The way rejected was to keep the links on the ground and to remember what to tell.
+//! The links belong to an incarnation. The next incarnation may have lost state, for example after a full disk, and new
+//! links announce every node to it again. Links that outlive incarnations would have to remember what to announce.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -51,41 +51,39 @@ pub(crate) use enrollment::enroll;
 pub use enrollment::import;
 pub(crate) use shared::ClusterFleet;
 
-/// How often the folder of the fleet is looked at.
+/// The interval between polls of the fleet folder.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// How often it is asked whether the other nodes are to hear of providers.
+/// The interval between checks for provider status updates to broadcast.
 const NEWS_EVERY: Duration = Duration::from_millis(100);
 
-/// How often metrics tell of the other nodes.
+/// The interval between updates of the peer metrics.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
-/// How long the other nodes have for an answer.
+/// The time that other nodes have to respond to a query.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a daemon brings into its fleet.
+/// The dependencies of the fleet service.
 pub(crate) struct FleetParts {
-    /// The folder of the fleet, where there is one.
+    /// The path of the fleet folder, which exists only if the node belongs to a fleet.
     pub(crate) folder: PathBuf,
-    /// The node's part in the fleet of its cluster, if it has one.
+    /// The cluster's fleet, if the node is in a cluster.
     pub(crate) shared: Option<ClusterFleet>,
-    /// Where links are taken.
     pub(crate) config: FleetConfig,
-    /// What the node has learned.
     pub(crate) knowledge: KnowledgeHandle,
-    /// Who asks providers.
+    /// The model registry, whose provider status is shared with the fleet.
     pub(crate) models: Arc<Registry>,
-    /// The tenants that have keys.
+    /// The tenants that have API keys.
     pub(crate) tenants: watch::Receiver<BTreeSet<TenantId>>,
-    /// Where it stands who has let nodes in, or revoked them.
+    /// The audit log, which records who admitted or revoked nodes.
     pub(crate) trail: Arc<dyn ControlStore>,
     /// The daemon's readiness.
     pub(crate) vitals: Vitals,
-    /// The clocks.
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// The fleet of an incarnation, where its node belongs to one. Clones are the same; the links end with the last one.
+/// An incarnation's connection to its fleet, if the node belongs to one. Clones share the links, which close when the
+/// last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct FleetService(Arc<Shared>);
 
@@ -97,23 +95,23 @@ struct Shared {
 #[derive(Default)]
 struct State {
     linked: Option<Linked>,
-    /// What the folder has said; the knowledge signs with it.
+    /// The credentials loaded from the fleet folder, which the knowledge actor signs with.
     known: Option<Credentials>,
-    /// Why there are no links, as it was told; nothing where there are some, or no fleet.
+    /// The last reported reason why there are no links. `None` if there are links, or no fleet.
     problem: Option<UserError>,
     is_ended: bool,
 }
 
-/// Links, and what goes over them by itself.
+/// The running links and their background tasks.
 struct Linked {
     links: Links,
     endpoint: Endpoint,
-    /// The address at which other nodes reach them.
+    /// The address at which other nodes reach this one.
     address: String,
     _telling: JoinSet<()>,
 }
 
-/// The fleet that links are made in, and where they are taken. When one of them changes, new links are needed.
+/// The fleet identity and listen address of the links. A change to either requires new links.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Endpoint {
     /// The certificate of the fleet's authority.
@@ -121,16 +119,16 @@ struct Endpoint {
     listen: String,
 }
 
-/// What the folder says.
+/// The contents of the fleet folder.
 struct Found {
     credentials: Credentials,
     endpoint: Endpoint,
-    /// Whether a command has changed something since the last look.
+    /// Whether a command has changed the folder since the last poll.
     is_changed: bool,
 }
 
 impl FleetService {
-    /// One without links.
+    /// Creates the service without starting any links.
     pub(crate) fn new(parts: FleetParts) -> Self {
         let fleet = Arc::new(Shared {
             parts,
@@ -148,7 +146,7 @@ impl FleetService {
         Self(fleet)
     }
 
-    /// The fleet as a caller may see it.
+    /// Returns the fleet API for `caller`.
     pub(crate) fn of(&self, caller: &Caller) -> Arc<dyn FleetControl> {
         Arc::new(CallersFleet {
             fleet: self.clone(),
@@ -156,7 +154,7 @@ impl FleetService {
         })
     }
 
-    /// Has links whenever the node belongs to a fleet, until they end for good.
+    /// Maintains the links whenever the node belongs to a fleet, until the service is shut down.
     pub(crate) async fn follow(self) {
         let parts = &self.0.parts;
         match &parts.shared {
@@ -170,7 +168,8 @@ impl FleetService {
 
     async fn follow_folder(&self) {
         let mut rounds = every(LOOK_EVERY);
-        // An earlier life of this task may have read a revocation and not told its links.
+        // Start with new links: before a restart, this task may have read a revocation without applying it to the old
+        // ones.
         self.unlink().await;
         let mut known = self.0.state().known.clone();
         while !self.0.state().is_ended {
@@ -196,7 +195,8 @@ impl FleetService {
         }
     }
 
-    /// Returns the reason why this node is outside its fleet, without paths or addresses. Peers that are down are no such reason.
+    /// Returns the reason why this node is excluded from its fleet, without paths or addresses. Peers being down is not
+    /// such a reason.
     fn exclusion(&self) -> Option<String> {
         if let Some(why) = self.0.parts.shared.as_ref().and_then(ClusterFleet::exclusion) {
             return Some(why.to_owned());
@@ -213,19 +213,19 @@ impl FleetService {
         Some(format!("{}: {message}", problem.code.id))
     }
 
-    /// Ends the links for good.
+    /// Closes the links permanently.
     pub(crate) async fn end(&self) {
         self.0.state().is_ended = true;
         self.unlink().await;
     }
 
-    /// Takes over what the folder says now. `known` is what it has said before.
+    /// Reads the fleet folder and updates the links to match. `known` holds the previously loaded credentials.
     async fn look(&self, known: &mut Option<Credentials>) -> Result<(), UserError> {
         let shared = Arc::clone(&self.0);
         let before = known.clone();
         let reading = spawn_blocking(move || shared.parts.read(before)).await;
         let found = match reading.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error))) {
-            // The operator has removed the folder, to leave the fleet.
+            // The operator has removed the folder in order to leave the fleet.
             Err(problem) if problem.code == &codes::FLEET_NONE => {
                 self.unlink().await;
                 return Ok(());
@@ -254,21 +254,22 @@ impl FleetService {
         Ok(())
     }
 
-    /// Has the knowledge exchange facts over whatever links there are. Returns when the node is known by its number.
+    /// Starts the knowledge actor's replication over the current and future links. Returns once the actor has published
+    /// its node number.
     async fn begin_exchange(&self, credentials: &Credentials) {
         let knowledge = &self.0.parts.knowledge;
-        // The owner of the data directory works for it, also before the first job.
+        // The data directory's owner uses the default tenant, so replicate it even before the first job.
         knowledge.work_for(&[TenantId::default()]);
         knowledge.begin_exchange(ExchangeArguments {
             transport: Arc::new(Carrier(Arc::downgrade(&self.0))),
             signatures: Arc::new(credentials.clone()),
         });
         let mut cards = knowledge.card();
-        // It fails where the knowledge has ended, and this incarnation with it.
+        // Fails only if the knowledge actor has stopped, which also ends this incarnation.
         let _ = cards.wait_for(|card| card.node != 0).await;
     }
 
-    /// Meets the other nodes from now on.
+    /// Binds the fleet listener and starts the links.
     async fn link(&self, found: Found) -> Result<(), UserError> {
         let Found {
             credentials,
@@ -333,7 +334,7 @@ impl FleetService {
         Ok(())
     }
 
-    /// Ends the links, if there are any, and has the knowledge forget the other nodes.
+    /// Stops the links, if any, and reports all peers as gone to the knowledge actor.
     async fn unlink(&self) {
         let linked = self.0.state().linked.take();
         let Some(Linked { links, .. }) = linked else {
@@ -361,13 +362,13 @@ impl FleetService {
         let lags = self.0.parts.knowledge.lags();
         let mut nodes = links.nodes();
         for node in &mut nodes {
-            // Of a node that is away it is not known what it has written.
+            // The lag of a disconnected node is unknown.
             node.lag = number(node).and_then(|number| lags.get(&number)).copied();
         }
         Ok(nodes)
     }
 
-    /// The nodes of a fleet without links: they are about to begin, or cannot.
+    /// Lists the fleet's nodes from the folder, for when the links are still starting or cannot start.
     async fn recorded(&self) -> Result<Vec<FleetNode>, UserError> {
         let problem = self.0.state().problem.clone();
         let why = problem.map_or_else(
@@ -389,7 +390,8 @@ impl FleetService {
 }
 
 impl FleetParts {
-    /// Listens for links. A cluster's node without a configured address takes any free port if the default one is in use.
+    /// Binds the fleet listener. A cluster node without a configured address falls back to any free port if the default
+    /// one is in use.
     async fn bind(&self, listen: &str) -> io::Result<TcpListener> {
         let is_free_to_move = self.shared.is_some()
             && (&self.config.listen, &self.config.address, listen) == (&None, &None, FleetConfig::LISTEN);
@@ -399,10 +401,10 @@ impl FleetParts {
         }
     }
 
-    /// Looks at the folder. Nothing where the node belongs to no fleet. Blocks on the disk.
+    /// Reads the fleet folder. Returns `None` if the node belongs to no fleet. Performs blocking I/O.
     fn read(&self, known: Option<Credentials>) -> Result<Option<Found>, UserError> {
         let listen = listens_at(&self.config, &self.folder)?;
-        // A change is told once, and may be a revocation: nothing that can fail comes behind it.
+        // A change is reported only once and may be a revocation, so nothing fallible may follow this.
         let (credentials, is_changed) = match known {
             Some(credentials) => {
                 let is_changed = credentials.refresh()?;
@@ -425,7 +427,8 @@ impl FleetParts {
         }))
     }
 
-    /// Begins to tell the other nodes what they have to hear of this one.
+    /// Spawns the tasks that publish this node's card and provider status, subscribe to tenants, and record peer
+    /// metrics.
     fn tell(&self, links: &Links, cards: watch::Receiver<PeerCard>) -> JoinSet<()> {
         let mut telling = JoinSet::new();
         telling.spawn(tell_card(links.clone(), cards));
@@ -446,7 +449,7 @@ impl Shared {
     }
 }
 
-/// Says for whom this node works, whenever that changes.
+/// Publishes the node's card, which lists the tenants that it serves, whenever it changes.
 async fn tell_card(links: Links, mut cards: watch::Receiver<PeerCard>) {
     while cards.changed().await.is_ok() {
         let card = cards.borrow_and_update().clone();
@@ -454,7 +457,7 @@ async fn tell_card(links: Links, mut cards: watch::Receiver<PeerCard>) {
     }
 }
 
-/// Says what this node finds of providers, whenever there is something to say.
+/// Broadcasts this node's provider status updates as they occur.
 async fn tell_providers(links: Links, models: Arc<Registry>) {
     let mut rounds = every(NEWS_EVERY);
     loop {
@@ -465,7 +468,7 @@ async fn tell_providers(links: Links, models: Arc<Registry>) {
     }
 }
 
-/// Has what is known for a tenant come here as soon as it has a key, and not with its first job.
+/// Starts replicating a tenant's knowledge as soon as it has an API key, instead of at its first job.
 async fn work_for_all(knowledge: KnowledgeHandle, mut tenants: watch::Receiver<BTreeSet<TenantId>>) {
     loop {
         let known: Vec<TenantId> = tenants.borrow_and_update().iter().cloned().collect();
@@ -476,7 +479,7 @@ async fn work_for_all(knowledge: KnowledgeHandle, mut tenants: watch::Receiver<B
     }
 }
 
-/// Tells as metrics how the other nodes are reached, and how far this one is behind them.
+/// Periodically records each peer's round-trip time and the number of its facts that this node lacks.
 async fn measure_peers(links: Links, knowledge: KnowledgeHandle) {
     let mut rounds = every(MEASURE_EVERY);
     let _shown = ShownPeers;
@@ -496,7 +499,7 @@ async fn measure_peers(links: Links, knowledge: KnowledgeHandle) {
     }
 }
 
-/// Removes all peers from the metrics when the links end.
+/// A guard that removes all peers from the metrics when the links close.
 struct ShownPeers;
 
 impl Drop for ShownPeers {
@@ -505,14 +508,15 @@ impl Drop for ShownPeers {
     }
 }
 
-/// Rounds that are not made up for when one was late.
+/// Returns an interval that does not catch up on missed ticks.
 fn every(period: Duration) -> Interval {
     let mut rounds = time::interval(period);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     rounds
 }
 
-/// Where a node takes links: where the configuration says, else where a command was told.
+/// Returns the fleet listen address: the configured one, or else the one that a command stored in the folder, or else
+/// the default.
 pub fn listens_at(config: &FleetConfig, folder: &Path) -> Result<String, UserError> {
     let listen = match &config.listen {
         Some(listen) => Some(listen.clone()),
@@ -521,7 +525,7 @@ pub fn listens_at(config: &FleetConfig, folder: &Path) -> Result<String, UserErr
     Ok(listen.unwrap_or_else(|| FleetConfig::LISTEN.to_owned()))
 }
 
-/// No links can be taken at an address; `key` is where another one can be said.
+/// Returns the error for a listen address that cannot be bound. `key` names the setting that changes it.
 pub fn taken(listen: &str, error: &io::Error, key: &str) -> UserError {
     let message = format!(
         "cannot listen for fleet links on {listen}: {error}: expected a free local address in `{key}`, \
@@ -530,26 +534,26 @@ pub fn taken(listen: &str, error: &io::Error, key: &str) -> UserError {
     UserError::new(&codes::SPEC_VALUE, message)
 }
 
-/// Where other nodes reach one that takes links there. Port 0 stands for any free one.
+/// Returns the address to advertise: the host of `listen` with the bound port, since port 0 means any free port.
 fn reached_at(listen: &str, bound: SocketAddr) -> String {
     let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host);
     format!("{host}:{}", bound.port())
 }
 
-/// Carries facts over the links that there are. It holds none of them, because they hold the knowledge, and the knowledge
-/// holds this.
+/// Sends facts over the current links. The reference is weak to avoid a cycle: the links hold the knowledge actor's
+/// handle, and the actor holds this transport.
 struct Carrier(Weak<Shared>);
 
 impl Transport for Carrier {
     fn send(&self, to: u64, message: Vec<u8>) {
-        // What finds no links is asked for again.
+        // A message that is dropped for lack of links is requested again later.
         if let Some(links) = self.0.upgrade().and_then(|shared| shared.links()) {
             links.send(to, message);
         }
     }
 }
 
-/// Hands on what the other nodes say, each word to the part that it is for.
+/// Routes each event from other nodes to the component that handles it.
 struct EventRouter {
     knowledge: KnowledgeHandle,
     models: Arc<Registry>,
@@ -619,14 +623,14 @@ impl FleetQuestions for FleetService {
     }
 }
 
-/// The fleet for one caller.
+/// The fleet API of one caller.
 struct CallersFleet {
     fleet: FleetService,
     caller: Caller,
 }
 
 impl CallersFleet {
-    /// Returns the fleet of the cluster, if there is one. Fails for a caller that may not change a fleet.
+    /// Returns the cluster's fleet, if there is one. Fails if the caller may not modify the fleet.
     fn shared(&self) -> Result<Option<&ClusterFleet>, UserError> {
         check_all_tenants(&self.caller)?;
         Ok(self.fleet.0.parts.shared.as_ref())
@@ -688,8 +692,8 @@ impl FleetControl for CallersFleet {
     }
 }
 
-/// Leaves names and states. Where nodes are and what is wrong with them is for operators to know, and how much is written there
-/// for none of the tenants.
+/// Redacts a node for an unprivileged caller, leaving its name and state. Addresses and problems are only for
+/// operators, and no tenant may see how much is written on a node.
 fn leave_out_ways(node: &mut FleetNode) {
     node.address.clear();
     node.round_trip_us = None;
@@ -698,12 +702,12 @@ fn leave_out_ways(node: &mut FleetNode) {
     node.cluster = None;
 }
 
-/// The number of a node, as its facts have it.
+/// Parses the node number that identifies a node in facts.
 pub(crate) fn number(node: &FleetNode) -> Option<u64> {
     u64::from_str_radix(&node.node, 16).ok()
 }
 
-/// What nodes are called, by their numbers.
+/// Maps node numbers to names.
 pub fn names(nodes: &[FleetNode]) -> BTreeMap<u64, String> {
     let named = nodes
         .iter()
@@ -711,7 +715,7 @@ pub fn names(nodes: &[FleetNode]) -> BTreeMap<u64, String> {
     named.collect()
 }
 
-/// The nodes of a fleet as they are known without links, and why this one has none.
+/// Lists the fleet's nodes from the credentials alone, with `why` as the reason that this node has no links.
 pub fn recorded(credentials: &Credentials, why: &str) -> Vec<FleetNode> {
     let mut nodes = credentials.nodes();
     for node in nodes.iter_mut().filter(|node| node.state == LinkState::Here) {
@@ -720,7 +724,7 @@ pub fn recorded(credentials: &Credentials, why: &str) -> Vec<FleetNode> {
     nodes
 }
 
-/// The error for a node that has a key but no certificate.
+/// Returns the error for a node that has a key but no certificate.
 fn unfinished_join(folder: &Path) -> UserError {
     let message = format!(
         "`{0}/node.pem` is missing, because `anthill node join` has not succeeded or the file was lost; join again, or rename \
@@ -730,14 +734,14 @@ fn unfinished_join(folder: &Path) -> UserError {
     UserError::new(&codes::FLEET_INVALID, message)
 }
 
-/// The error of a command that a cluster does not need.
+/// Returns the error for a fleet command that is unnecessary in a cluster.
 pub fn joins_by_itself() -> UserError {
     let message = "a cluster creates its own authority and needs no tokens: a node joins when it is started with `anthill serve \
                    --store URL`, or with ANTHILL_STORE set";
     UserError::new(&codes::USAGE, message)
 }
 
-/// Says that there is no fleet.
+/// Returns the error for a node that belongs to no fleet.
 pub fn no_fleet() -> UserError {
     UserError::new(&codes::FLEET_NONE, "this node does not belong to a fleet")
 }

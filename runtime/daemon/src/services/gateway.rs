@@ -1,6 +1,7 @@
-//! The gateway: leases tasks to workers, passes their messages on, and makes the calls of the model endpoint.
+//! The gateway: leases tasks to SDK workers, forwards their messages, and makes the calls of the model endpoint.
 //!
-//! Leases live in the memory of the node that runs their job. A token names that node, so any node can forward a message.
+//! Leases are held in memory on the node that runs their job. A lease token identifies that node, so any node can
+//! forward a message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -37,10 +38,10 @@ mod roles;
 mod routing;
 mod streams;
 
-/// The time between two sweeps of ended leases.
+/// The interval between sweeps of ended leases.
 const SWEEP: Duration = Duration::from_secs(2);
 
-/// What the gateway stands on.
+/// The dependencies of the gateway.
 pub(crate) struct GatewayParts {
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) queues: Arc<WorkerQueues>,
@@ -52,7 +53,7 @@ pub(crate) struct GatewayParts {
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// The gateway of a node. Clones are the same.
+/// A handle to a node's gateway.
 #[derive(Clone)]
 pub(crate) struct GatewayService {
     shared: Arc<Shared>,
@@ -82,7 +83,7 @@ impl GatewayService {
         Self { shared }
     }
 
-    /// Returns the gateway as one caller may use it.
+    /// Returns the gateway API for `caller`.
     pub(crate) fn of(&self, caller: &Caller, bundles: Arc<dyn BundleControl>) -> Arc<dyn Gateway> {
         Arc::new(Desk {
             service: self.clone(),
@@ -96,18 +97,18 @@ impl GatewayService {
         self.shared.workers().await
     }
 
-    /// Returns the roles of workers, for as long as the gateway exists.
+    /// Returns a weak handle to the directory of worker roles.
     pub(crate) fn directory(&self) -> Weak<dyn WorkerDirectory> {
         Arc::<Shared>::downgrade(&self.shared)
     }
 
-    /// Ends all polls. Leased tasks continue.
+    /// Ends all polls for new leases. Tasks that are already leased continue.
     pub(crate) fn stop_leasing(&self) {
-        // It may be asked twice.
+        // This may be called twice.
         let _ = self.shared.stopping.set(());
     }
 
-    /// Forgets what has ended, and tells other nodes which workers are wanted, for as long as it is polled.
+    /// Sweeps ended leases and advertises the demand for workers to other nodes, until the future is dropped.
     pub(crate) async fn run(self) {
         let sweeping = async {
             loop {
@@ -221,7 +222,7 @@ impl Gateway for Desk {
             let shared = Arc::clone(&self.service.shared);
             let caller = self.caller.clone();
             let jobs = shared.parts.jobs.clone();
-            // A client that leaves between these two steps must not leave a job without its call.
+            // Run detached, so that a disconnect between these steps cannot leave a job without its call.
             let starting = async move {
                 let job_id = shared.submit_call(&caller, &call).await?;
                 shared.link_receipt(&caller, &call, job_id).await;

@@ -1,11 +1,12 @@
-//! What need not be kept for ever: ended jobs with their receipts, bodies that no other job names, documents that were sent, files that were laid
-//! out for programs, the keys under which jobs were submitted, and who has changed what.
+//! Garbage collection of ended jobs and their receipts, unreferenced blobs, uploads, unpacked program files,
+//! idempotency keys and old audit entries.
 //!
-//! A job goes by its age, unless a person keeps it or one of its writes is in doubt, and the oldest of a tenant go before where that
-//! one takes too much room on the disk.
-//! A limit on the bytes of all was rejected: it would remove the results of one tenant for the noise of another. What
-//! goes is on record where it lies, so a round that is broken off anywhere is taken up by the next one. In a cluster the [leader] collects
-//! what nodes share, and every node its own receipts and program folders.
+//! A job is removed when its retention period ends, unless an operator has set a keep marker on it (`job keep`) or one
+//! of its writes is in doubt. A tenant's oldest jobs are removed earlier if it uses too much disk space. There is no
+//! global size limit, because it would remove one tenant's results on account of another's usage.
+//!
+//! Progress is recorded with the data being removed, so the next round completes an interrupted one. In a cluster, the
+//! [leader] collects the shared data, and every node collects its own receipts and program folders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -56,72 +57,71 @@ pub(crate) mod links;
 mod rounds;
 mod selection;
 
-/// Least wait of a daemon before each round: at its start it has jobs to go on with.
+/// Minimum delay before each round. It also applies at startup, when the daemon has jobs to resume.
 const WAIT: Duration = Duration::from_mins(10);
 
-/// Further wait between two rounds, unless a tenant is refused something for want of room.
+/// The additional delay between rounds. It is cut short if a tenant's disk quota causes a rejection.
 const CALM_WAIT: Duration = Duration::from_hours(6);
 
-/// For how long documents and keys are kept whatever is configured: the job that they are for may be on its way.
+/// Minimum retention of uploads and keys, regardless of the configuration, because their job may be about to be
+/// submitted.
 const ON_ITS_WAY: Millis = Millis(60 * 60 * 1000);
 
-/// Jobs that are read at once. A store with a damaged journal looks through all jobs for each page, and a row takes a few KB.
+/// The number of jobs read per page. A store with a damaged journal scans all jobs for each page, and a row takes a few
+/// KB.
 const PAGE_ROWS: usize = 500;
 
-/// The version of the record of a job that is kept: it is written once.
+/// The version of a keep marker's row, which is written only once.
 const WRITTEN: u64 = 1;
 
-/// What a collector stands on.
+/// The dependencies of a collector.
 pub(crate) struct CollectorArguments {
-    /// Journals and bodies.
+    /// The store of journals and blobs.
     pub(crate) store: Arc<dyn Engine>,
-    /// Where the receipts of their runs are.
+    /// The knowledge store, which contains the receipts.
     pub(crate) knowledge: Arc<dyn KnowledgeStore>,
-    /// The lessons.
+    /// The knowledge actor.
     pub(crate) lessons: KnowledgeHandle,
     /// Retention period of receipts.
     pub(crate) keep_receipts: Millis,
-    /// Where is written down what a person keeps, and who has changed what.
+    /// The control store, with the keep markers and the audit log.
     pub(crate) control: Arc<dyn AuditedControl>,
-    /// Documents that callers have sent.
     pub(crate) uploads: Files,
-    /// Bundles that they have pushed.
     pub(crate) bundles: PushedBundles,
-    /// Programs of bundles.
+    /// The program host, which owns the unpacked bundle files.
     pub(crate) programs: Arc<Host>,
-    /// The jobs.
     pub(crate) jobs: JobService,
-    /// For how long all that is kept.
+    /// The settings with the retention periods.
     pub(crate) serve: LiveConfig,
-    /// How much room the jobs of tenants may take.
+    /// The tenants' disk quotas.
     pub(crate) disk: Arc<Disk>,
-    /// The membership that decides who collects.
+    /// The membership that determines which node collects.
     pub(crate) cluster: Cluster,
-    /// Its clocks.
     pub(crate) clock: Arc<dyn Clock>,
 }
 
-/// Removes what need not be kept.
+/// The garbage collector, which also performs erasures.
 pub struct Collector {
     arguments: CollectorArguments,
-    /// Held by the one round that may be under way.
+    /// Ensures that only one round runs at a time.
     round: Mutex<()>,
-    /// Held while it is decided whether a job stays.
+    /// Locked while deciding whether to retain a job.
     deciding: Mutex<()>,
-    /// What callers have asked for.
+    /// The collection rounds that callers have requested.
     rounds: Rounds<bool, Collection>,
-    /// The same for erasures, by caller and request.
+    /// The erasure rounds, by caller and request.
     erasures: Rounds<String, ErasureReport>,
-    /// Absent without a daemon.
+    /// Unset outside a daemon.
     pub(crate) conversations: OnceLock<Arc<ConversationService>>,
 }
 
-/// Who keeps a job whatever its age. What an operator of all tenants keeps, one of its tenant does not let go.
+/// The kind of operator that set a keep marker, which retains a job regardless of its age. A tenant's operator cannot
+/// release the marker of an operator of all tenants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keeper {
     /// An operator of all tenants.
     OfAll,
-    /// An operator of its tenant.
+    /// An operator of the job's tenant.
     OfTenant,
 }
 
@@ -135,7 +135,7 @@ impl Keeper {
         }
     }
 
-    /// The name of the record that this one has made.
+    /// Returns the row name of this operator's keep marker for a job.
     fn row(self, job_id: JobId) -> String {
         match self {
             Self::OfAll => job_id.to_string(),
@@ -143,23 +143,23 @@ impl Keeper {
         }
     }
 
-    /// The job that a record of this name keeps.
+    /// Parses the job ID from a keep marker's row name.
     fn job_of(row: &str) -> Option<JobId> {
         row.split('/').next()?.parse().ok()
     }
 }
 
-/// Why an ended job goes.
+/// The reason for removing an ended job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// It was kept for long enough.
+    /// Its retention period has ended.
     Age,
-    /// Its tenant takes too much room.
+    /// Its tenant uses too much disk space.
     Room,
 }
 
-/// Why a job goes that has ended so long ago and is to be kept for so long, while its tenant takes this many bytes too many; nothing
-/// where it stays.
+/// Returns the reason to remove a job, given its age, its retention period and its tenant's excess bytes. Returns
+/// `None` to retain it.
 fn cause(age: Millis, keep: Millis, surplus: u64) -> Option<Cause> {
     if age >= keep {
         return Some(Cause::Age);
@@ -168,7 +168,6 @@ fn cause(age: Millis, keep: Millis, surplus: u64) -> Option<Cause> {
 }
 
 impl Collector {
-    /// A collector that has nothing to do yet.
     pub(crate) fn new(arguments: CollectorArguments) -> Self {
         Self {
             arguments,
@@ -180,7 +179,7 @@ impl Collector {
         }
     }
 
-    /// Removes what is old enough, every few hours for as long as it is polled.
+    /// Runs a collection every few hours, until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut is_needed = false;
         loop {
@@ -206,14 +205,14 @@ impl Collector {
                     metrics::collection_failed();
                 }
             }
-            // Either way it is time for another round.
+            // Start another round after either the timeout or a quota rejection.
             is_needed = tokio::time::timeout(CALM_WAIT, self.arguments.disk.refuses())
                 .await
                 .is_ok();
         }
     }
 
-    /// The same for a caller: the round goes on whether or not its outcome is waited for.
+    /// Runs a collection for a caller. The round continues even if the caller stops waiting.
     async fn ask(
         self: &Arc<Self>,
         caller: &Caller,
@@ -233,8 +232,8 @@ impl Collector {
         }))
     }
 
-    /// What has come of a round, once it is on record for whom it has removed something. That comes last: on a full disk the round
-    /// makes the room for it.
+    /// Records a round's outcome and its caller in the audit log, and returns the outcome. This is done last, because
+    /// on a full disk the round frees the space for the entry.
     pub async fn recorded(
         &self,
         caller: &Caller,
@@ -263,8 +262,8 @@ impl Collector {
         collected
     }
 
-    /// A round of a daemon: with the room that it makes, jobs go on that have paused for it. One that has failed may have made
-    /// some as well.
+    /// Runs a round, then resumes the jobs that had paused for lack of disk space. Even a failed round may have freed
+    /// some.
     async fn collect_and_go_on(&self, dry_run: bool) -> Result<Collection, UserError> {
         let collected = self.collect(dry_run).await;
         if !dry_run {
@@ -274,15 +273,15 @@ impl Collector {
         collected
     }
 
-    /// Resumes the jobs for which a round has made room.
+    /// Recomputes disk usage, and resumes the jobs that were waiting for space.
     async fn use_room(&self) {
-        // The tables say what tenants take, and have to forget the removed jobs before.
+        // Tenant usage comes from the read models, so they must reflect the removals first.
         self.arguments.store.projects().await;
         self.arguments.disk.look_again().await;
         self.arguments.jobs.go_on_with_held();
     }
 
-    /// Removes what is old enough, or only says what that would be.
+    /// Removes expired data, or only reports it if `dry_run` is set.
     pub async fn collect(&self, dry_run: bool) -> Result<Collection, UserError> {
         let _round = self.round.lock().await;
         let CollectorArguments {
@@ -296,7 +295,7 @@ impl Collector {
         let keep = serve.now().keep;
         let now = self.arguments.clock.now();
         let mut collection = Collection::default();
-        // The round continues without current sizes, since the store may need the room to update them.
+        // Continue even without current sizes, because the store may need the freed space to update them.
         let mut surpluses = Surpluses::new();
         let checked = self.find_surpluses(&mut surpluses).await;
         if let Err(problem) = &checked {
@@ -316,7 +315,8 @@ impl Collector {
             control.forget_trail(ago(now, keep.audit)).await?;
         }
         let laid_out = self.collect_programs(dry_run).await?;
-        // What journals name comes last: a damaged one keeps all of it, and must not keep the rest as well.
+        // Data that journals refer to is collected last: a damaged journal blocks its collection, and must not block
+        // the rest too.
         self.demand_leader()?;
         let (uploads, bytes) = self.collect_uploads(ago(now, keep.uploads), dry_run).await?;
         collection.program_folders = laid_out.0;
@@ -344,7 +344,8 @@ impl Collector {
         Ok(collection)
     }
 
-    /// Clears this node's files of removed data. What fails here, as on a full disk, is left to the next round.
+    /// Scrubs removed data from this node's database files. Failures, for example on a full disk, are left to the next
+    /// round.
     async fn clear_files(&self, has_removed: bool) {
         let CollectorArguments { store, control, .. } = &self.arguments;
         let mut results = vec![
@@ -359,7 +360,8 @@ impl Collector {
         }
     }
 
-    /// Deletes the receipts of deleted jobs, and expired ones of jobs that nobody keeps. Returns their number and bytes.
+    /// Deletes the receipts of deleted jobs, and the expired receipts of jobs without a keep marker. Returns their
+    /// number and size in bytes.
     async fn collect_receipts(
         &self,
         going: &BTreeSet<JobId>,
@@ -371,7 +373,7 @@ impl Collector {
             gone.extend(jobs.into_iter().filter(|job_id| going.contains(job_id)));
             Ok(gone)
         };
-        // If a damaged record hides which jobs are kept, no receipt expires.
+        // If a damaged row prevents listing the keep markers, no receipt expires.
         let kept = self.kept().await;
         let expiry = kept.map_or_else(
             |_| ReceiptExpiry::default(),
@@ -383,7 +385,7 @@ impl Collector {
         collect_receipts(&**knowledge, &expiry, gone_among, dry_run).await
     }
 
-    /// Keeps a job whatever its age, or lets go of it again.
+    /// Sets or releases a job's keep marker, which retains it regardless of its age.
     pub async fn keep(&self, caller: &Caller, job_id: JobId, is_kept: bool) -> Result<(), UserError> {
         let CollectorArguments { jobs, control, .. } = &self.arguments;
         let _deciding = self.deciding.lock().await;
@@ -399,7 +401,7 @@ impl Collector {
                 version: 0,
                 value: caller.name.clone().into_bytes(),
             };
-            // One that is there already stays as it is.
+            // An existing marker is left unchanged.
             let change = ControlChange::Swap(ControlSpace::Kept, row);
             control.record(entry, Some(change)).await?;
             return Ok(());
@@ -415,7 +417,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Whether a person keeps a job.
+    /// Whether a job has a keep marker.
     async fn is_kept(&self, job_id: JobId) -> Result<bool, StoreError> {
         for keeper in Keeper::ALL {
             if self.is_kept_by(keeper, job_id).await? {
@@ -425,7 +427,8 @@ impl Collector {
         Ok(false)
     }
 
-    /// Whether this one keeps a job. A record that is damaged keeps it as well, and no other job.
+    /// Whether a job has a keep marker from this kind of operator. A damaged marker counts as present, and affects no
+    /// other job.
     async fn is_kept_by(&self, keeper: Keeper, job_id: JobId) -> Result<bool, StoreError> {
         let control = &self.arguments.control;
         match control.get(ControlSpace::Kept, keeper.row(job_id)).await {
@@ -434,7 +437,7 @@ impl Collector {
         }
     }
 
-    /// Removes the ended jobs that go, or only counts them, and answers which they are.
+    /// Removes the ended jobs that are due, or only counts them in a dry run. Returns their IDs.
     async fn collect_jobs(
         &self,
         now: Timestamp,
@@ -444,7 +447,8 @@ impl Collector {
     ) -> Result<BTreeSet<JobId>, UserError> {
         let CollectorArguments { store, jobs, .. } = &self.arguments;
         let serve = self.arguments.serve.now();
-        // A dry run removes nothing, so one look at what is kept serves all jobs. With a damaged record each job is looked up.
+        // A dry run removes nothing, so it can list the keep markers once for all jobs. If a damaged row prevents that,
+        // each job is looked up.
         let kept = if dry_run { self.kept().await.ok() } else { None };
         let kept: Option<BTreeSet<JobId>> = kept.map(BTreeSet::from_iter);
         let mut gone = BTreeSet::new();
@@ -472,7 +476,7 @@ impl Collector {
                 let keep = serve.keep.partial.filter(|_| is_partial).unwrap_or(keep);
                 let age = Millis(now.0.saturating_sub(updated_at.0));
                 let cause = match parent {
-                    // A child goes with its parent.
+                    // A child job is removed with its parent.
                     Some(parent) => {
                         (gone.contains(&parent) || store.job(parent).await?.is_none()).then_some(Cause::Age)
                     }
@@ -481,7 +485,7 @@ impl Collector {
                 let Some(cause) = cause else {
                     continue;
                 };
-                // A person who keeps it now is heard, or is told that there is no such job.
+                // A concurrent `job keep` either takes effect first or fails because the job no longer exists.
                 let _deciding = self.deciding.lock().await;
                 let is_kept = match &kept {
                     Some(kept) => kept.contains(&job_id),
@@ -504,7 +508,7 @@ impl Collector {
         Ok(gone)
     }
 
-    /// Removes files of bundles that no program uses any more. Answers in how many folders they were, and their bytes.
+    /// Removes the unpacked bundle files that no program uses. Returns the number of folders and their size in bytes.
     async fn collect_programs(&self, dry_run: bool) -> Result<(u64, u64), UserError> {
         let programs = Arc::clone(&self.arguments.programs);
         let removing = on_disk(move || {
@@ -521,8 +525,8 @@ impl Collector {
         removing.await
     }
 
-    /// Removes documents that were not used since this moment and that no open or kept job has read. Answers how many uploads these
-    /// are, and their bytes.
+    /// Removes the uploads that have been unused since `since` and are not inputs of an open job or a job with a keep
+    /// marker. Returns their number and size in bytes.
     async fn collect_uploads(&self, since: Timestamp, dry_run: bool) -> Result<(u64, u64), UserError> {
         let uploads = &self.arguments.uploads;
         let filter = FileFilter {
@@ -547,14 +551,14 @@ impl Collector {
         Ok((removed, freed))
     }
 
-    /// The jobs that people keep.
+    /// Returns the jobs that have a keep marker.
     async fn kept(&self) -> Result<Vec<JobId>, StoreError> {
         let rows = rows::all(&*self.arguments.control, ControlSpace::Kept).await?;
         Ok(rows.iter().filter_map(|row| Keeper::job_of(&row.name)).collect())
     }
 
-    /// Leaves out the folders that jobs read which have not ended: they read them again when they go on. One that does so
-    /// while this looks may be missed, and has marked what it reads before. What a kept job has read stays with it.
+    /// Drops from `unused` the inputs of open jobs, which read them again when they resume, and of jobs with a keep
+    /// marker. A job that resumes during this scan may be missed, but it marks its uploads as used beforehand.
     async fn leave_out_inputs(&self, unused: &mut Vec<StoredFile>) -> Result<(), StoreError> {
         if unused.is_empty() {
             return Ok(());
@@ -573,7 +577,7 @@ impl Collector {
     }
 }
 
-/// Has a collector work on a data directory that no daemon holds.
+/// Runs `work` with a collector on a data directory that no daemon is using.
 pub async fn offline<T>(
     config: &Config,
     work: impl AsyncFnOnce(&Collector) -> Result<T, UserError>,
@@ -624,18 +628,18 @@ pub async fn offline<T>(
     };
     let worked = worked.await;
     let closed = own.close().await;
-    // What closing says may follow from what went wrong before; the first cause is what helps.
+    // Report the error of `work` first; one from closing may be only a consequence.
     let value = worked?;
     closed?;
     Ok(value)
 }
 
-/// The moment that lies so far back, and never so near that a job may be on its way.
+/// Returns the cutoff that is `time` before `now`, but at least the minimum retention ago.
 fn ago(now: Timestamp, time: Millis) -> Timestamp {
     Timestamp(now.0.saturating_sub(time.max(ON_ITS_WAY).0))
 }
 
-/// Carries out what waits for the disk, on the blocking pool.
+/// Runs blocking disk I/O on the blocking thread pool.
 async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, UserError> {

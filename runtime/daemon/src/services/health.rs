@@ -1,10 +1,10 @@
-//! Whether this process lives and whether it works, by what was really done and not by what is supposed.
+//! Liveness and readiness of the process, based on probes that perform real work.
 //!
-//! The daemon writes here and the health thread reads, so an answer needs nothing of the runtime that is asked after. A
-//! process that begins no probes is judged by what it says of itself alone.
+//! The daemon writes this state and the health thread reads it, so a health check does not depend on the runtime that
+//! it reports on. A process without probes is judged only by the state that it reports itself.
 //!
-//! The scheduler is well while agents wait for others alone. To have a probe wait for its turn was rejected: that would take
-//! long on every daemon that is busy.
+//! The scheduler counts as healthy as long as queued agents are only waiting for running ones. Its probe does not queue
+//! for a slot, because that would be slow on any busy daemon.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,42 +32,42 @@ use crate::services::cluster::Cluster;
 
 pub(crate) mod integrity;
 
-/// How often the main loop says that it turns.
+/// The interval between heartbeats of the main loop.
 const TICK_EVERY: Duration = Duration::from_secs(1);
 
-/// Longest time without a tick.
+/// Maximum time without a heartbeat before the process counts as stalled.
 const TICK_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// How often each part is asked to work.
+/// The interval between probes of each component.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
-/// Longest time since a part has worked.
+/// Maximum time since a component's last successful probe before the daemon is not ready.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The name of the row that is written to see that rows can be written.
+/// The name of the control row that the write probe updates.
 const ROW: &str = "daemon";
 
-/// What is known of the health of this process. Clones are the same.
+/// A shared handle to the health state of this process.
 #[derive(Clone)]
 pub struct Vitals {
     clock: Arc<dyn Clock>,
-    /// When the process has begun, by the monotonic clock.
+    /// The start time of the process, on the monotonic clock.
     began: Duration,
     signs: Arc<Mutex<Signs>>,
 }
 
-/// What the process says of itself.
+/// The lifecycle phase that the process reports.
 #[derive(Debug, Default)]
 enum Phase {
     #[default]
     Starting,
     Open,
-    /// It answers, and cannot do its work for this reason.
+    /// The process responds, but cannot do its work for the given reason.
     Hindered(String),
     Stopping,
 }
 
-/// A condition of readiness that its own task reports, and that applies at once.
+/// A readiness condition that its own task reports, and that takes effect immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Concern {
     /// The store is not damaged.
@@ -76,47 +76,43 @@ pub(crate) enum Concern {
     Fleet,
 }
 
-/// The signs of life, with times of the monotonic clock.
+/// The mutable health state. Times are from the monotonic clock.
 #[derive(Default)]
 struct Signs {
     phase: Phase,
-    /// Who leads jobs, where anything does.
+    /// The running node, if any.
     node: Option<Node>,
     /// The node's membership and database, if it is part of a cluster.
     cluster: Option<(Cluster, Database)>,
-    /// When the main loop last turned; `None` where it is not watched.
+    /// The time of the main loop's last heartbeat, or `None` if it is not monitored.
     ticked: Option<Duration>,
-    /// What is asked to work.
     probes: Vec<Probe>,
     /// The conditions that are not met, each with the reason.
     concerns: BTreeMap<Concern, String>,
-    /// Flaws of the machine that do not affect readiness.
+    /// Problems with the host that do not affect readiness.
     warnings: Vec<String>,
 }
 
-/// A part that is asked to work again and again.
+/// The state of one component's periodic probe.
 #[derive(Debug)]
 struct Probe {
     part: Part,
-    /// When it last worked; `None` where it has not yet.
+    /// The time of the last success, or `None` if there has been none.
     worked: Option<Duration>,
-    /// Why it did not, the last time that it did not.
+    /// The error of the latest probe, if it failed.
     trouble: Option<String>,
 }
 
-/// What is asked to work.
+/// The components that the probes exercise.
 pub(crate) struct Probed {
-    /// Who leads jobs, and has learned.
     pub(crate) node: Node,
-    /// Where jobs are kept.
     pub(crate) store: Arc<dyn Engine>,
-    /// The same store, unless the node is part of a cluster.
+    /// The concrete store underlying `store`, or `None` in a cluster.
     pub(crate) local: Option<Arc<SqliteStore>>,
     /// The node's membership and database, if it is part of a cluster.
     pub(crate) cluster: Option<(Cluster, Database)>,
-    /// Where small facts are.
     pub(crate) control: Arc<dyn ControlStore>,
-    /// Who lets agents begin.
+    /// The scheduler of agent slots.
     pub(crate) turns: Arc<Turns>,
 }
 
@@ -124,7 +120,7 @@ impl Probed {
     async fn work(&self, part: Part, clock: &dyn Clock) -> Result<(), UserError> {
         match part {
             Part::Disk => {
-                // The journal has a thread of its own, which may hang alone.
+                // The journal has its own writer thread, which can hang independently.
                 self.store.writes().await?;
                 write(&*self.control, clock).await
             }
@@ -136,18 +132,18 @@ impl Probed {
     }
 }
 
-/// A part without which the daemon is of no use.
+/// A component that the daemon cannot work without.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
-    /// Writes on the disk.
+    /// Durable writes to disk.
     Disk,
-    /// Reads what jobs have left.
+    /// Reads of stored jobs.
     Journal,
-    /// Keeps the tables for that up to date.
+    /// Updates of the read models.
     Projector,
-    /// Lets agents begin.
+    /// The scheduling of agents.
     Scheduler,
-    /// Reads what was learned.
+    /// Reads from the knowledge actor.
     Knowledge,
 }
 
@@ -160,7 +156,7 @@ impl Part {
         Self::Knowledge,
     ];
 
-    /// What it has not done, as a sentence goes on behind it.
+    /// Returns the start of the failure message, to which the duration is appended.
     const fn omission(self) -> &'static str {
         match self {
             Self::Disk => "no durable write has succeeded",
@@ -173,7 +169,7 @@ impl Part {
 }
 
 impl Signs {
-    /// Why the process counts as dead, if it does.
+    /// Returns a description of the stall if the main loop has stopped, in which case the process counts as dead.
     fn stall(&self, now: Duration) -> Option<String> {
         let age = now.saturating_sub(self.ticked?);
         (age > TICK_AGE_MAX).then(|| format!("the main loop has been stalled for {} s", age.as_secs()))
@@ -188,7 +184,7 @@ impl Signs {
         (!cluster.is_trusted()).then(|| "the node has not renewed its lease in the database".to_owned())
     }
 
-    /// Everything that keeps the process from its work; nothing where it is ready.
+    /// Returns all reasons why the process is not ready; empty if it is ready.
     fn hindrances(&self, now: Duration) -> Vec<String> {
         let told = match &self.phase {
             Phase::Starting => return vec!["the daemon is starting".to_owned()],
@@ -229,7 +225,7 @@ impl Probe {
 }
 
 impl Vitals {
-    /// A process that is starting.
+    /// Creates the health state of a process that is starting.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             began: clock.mono(),
@@ -238,17 +234,18 @@ impl Vitals {
         }
     }
 
-    /// Everything has started.
+    /// Records that startup or recovery has finished.
     pub fn opened(&self) {
         self.signs().phase = Phase::Open;
     }
 
-    /// The process answers, and cannot do its work for this reason, until it has opened again.
+    /// Marks the process as not ready for the reason `why`, until [`Self::opened`] is called.
     pub(crate) fn hindered(&self, why: String) {
         self.signs().phase = Phase::Hindered(why);
     }
 
-    /// Records why a condition is not met, or that it is. Any caller may read the reason, so it must name no path and no job.
+    /// Records why a condition is not met, or clears it. Any caller may read the reason, so it must not contain paths
+    /// or job IDs.
     pub(crate) fn report(&self, concern: Concern, hindrance: Option<String>) {
         let concerns = &mut self.signs().concerns;
         match hindrance {
@@ -257,29 +254,29 @@ impl Vitals {
         };
     }
 
-    /// Records the flaws of the machine that were found at the start.
+    /// Records the host problems that were found at startup.
     pub(crate) fn warn_of(&self, warnings: Vec<String>) {
         self.signs().warnings = warnings;
     }
 
-    /// Returns those flaws, each with its remedy.
+    /// Returns the host problems, each with its remedy.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.signs().warnings.clone()
     }
 
-    /// The process takes nothing more on.
+    /// Records that the process is stopping and accepts no new work.
     pub fn draining(&self) {
         self.signs().phase = Phase::Stopping;
     }
 
-    /// Begins to watch the main loop, which is the runtime that this is called in. It ends when the answer is dropped.
+    /// Starts the heartbeat on the current runtime, which is the main loop. It stops when the returned set is dropped.
     pub(crate) fn watch(&self) -> JoinSet<()> {
         let mut watching = JoinSet::new();
         watching.spawn(self.clone().tick());
         watching
     }
 
-    /// Adds a task for each part of a node that has it work, instead of those of an earlier node.
+    /// Adds a probe task for each of a node's components, and discards the probe state of any earlier node.
     pub(crate) fn probe(&self, probed: Probed, mut tasks: Tasks) -> Tasks {
         // In a cluster the lease shows that the database can be read and written.
         let parts = match probed.local {
@@ -315,7 +312,7 @@ impl Vitals {
         tasks
     }
 
-    /// How the process is, for those who look after it.
+    /// Returns the health report for operators.
     pub(crate) fn health(&self) -> Health {
         let node = self.signs().node.clone();
         let up = self.clock.mono().saturating_sub(self.began);
@@ -329,12 +326,12 @@ impl Vitals {
         }
     }
 
-    /// Why the process counts as dead, if it does.
+    /// Returns a description of the stall if the main loop has stopped, in which case the process counts as dead.
     pub(crate) fn stall(&self) -> Option<String> {
         self.signs().stall(self.clock.mono())
     }
 
-    /// Time since the main loop has last turned; none where it is not watched.
+    /// Returns the time since the main loop's last heartbeat, or zero if it is not monitored.
     pub(crate) fn loop_age(&self) -> Duration {
         let now = self.clock.mono();
         self.signs()
@@ -342,7 +339,7 @@ impl Vitals {
             .map_or(Duration::ZERO, |ticked| now.saturating_sub(ticked))
     }
 
-    /// Everything that keeps the process from its work; nothing where it is ready.
+    /// Returns all reasons why the process is not ready; empty if it is ready.
     pub(crate) fn hindrances(&self) -> Vec<String> {
         self.signs().hindrances(self.clock.mono())
     }
@@ -351,7 +348,7 @@ impl Vitals {
         self.signs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on the main loop has to turn and these parts have to work.
+    /// Starts monitoring the main loop and `parts`, resetting their probe state.
     fn begin(&self, parts: &[Part]) {
         let now = self.clock.mono();
         let mut signs = self.signs();
@@ -364,7 +361,7 @@ impl Vitals {
         signs.probes = parts.iter().map(probe).collect();
     }
 
-    /// Says again and again that the main loop turns.
+    /// Records a heartbeat of the main loop at every tick.
     async fn tick(self) {
         let mut ticks = every(TICK_EVERY);
         loop {
@@ -375,7 +372,7 @@ impl Vitals {
         }
     }
 
-    /// Has a part work again and again.
+    /// Probes a component periodically.
     async fn ask<A>(self, part: Part, work: impl Fn() -> A + Send)
     where
         A: Future<Output = Result<(), UserError>> + Send,
@@ -386,7 +383,7 @@ impl Vitals {
             let working = work();
             let outcome = working.await;
             let error = outcome.as_ref().err();
-            // Tenants and the address for health are told of it as well.
+            // Redact the error, because tenants and the health endpoint can see it.
             let trouble = error.map(|error| error.clone().for_callers().to_string());
             let is_news = self.note(part, trouble);
             if let Some(error) = error.filter(|_| is_news) {
@@ -395,8 +392,8 @@ impl Vitals {
         }
     }
 
-    /// Notes that a part has worked, or why not. Answers whether that is another reason than before. The log is written
-    /// elsewhere: a reader of it that stands still would hold up those who ask after health.
+    /// Records a probe's result, and returns whether it differs from the previous one. Logging is left to the caller,
+    /// because a blocked log reader would otherwise block health checks on the lock.
     fn note(&self, part: Part, trouble: Option<String>) -> bool {
         let now = self.clock.mono();
         let mut signs = self.signs();
@@ -412,14 +409,14 @@ impl Vitals {
     }
 }
 
-/// Rounds that are not made up for when one was late.
+/// Returns an interval that does not catch up on missed ticks.
 fn every(period: Duration) -> time::Interval {
     let mut rounds = time::interval(period);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     rounds
 }
 
-/// Writes a row, as keys and submissions are written.
+/// Writes a control row, the same way that keys and submissions are written.
 async fn write(control: &dyn ControlStore, clock: &dyn Clock) -> Result<(), UserError> {
     let known = control.get(ControlSpace::Probes, ROW.to_owned()).await?;
     let row = ControlRow {
@@ -434,20 +431,21 @@ async fn write(control: &dyn ControlStore, clock: &dyn Clock) -> Result<(), User
     Err(UserError::new(&codes::DATA_IN_USE, message))
 }
 
-/// Has the tables of jobs brought up to date.
+/// Waits for the read models to be brought up to date.
 async fn project(store: &dyn Engine) -> Result<(), UserError> {
     if store.projects().await {
         return Ok(());
     }
     if let Some(failure) = store.failure() {
-        // The tables end with the store, and to start anew may be what loses the jobs.
+        // The read models stop with the store. Report its failure instead of advising a restart, which could lose the
+        // jobs.
         return Err(failure.into());
     }
     let message = "listing jobs is slow and disk quotas are out of date: check the disk and the log, and restart the daemon if it does not recover";
     Err(UserError::new(&codes::DEFECT, message))
 }
 
-/// Has a turn given out and taken back.
+/// Fails if agents are queued although none is running.
 fn schedule(turns: &Turns) -> Result<(), UserError> {
     if !turns.stand_still() {
         return Ok(());
@@ -456,7 +454,7 @@ fn schedule(turns: &Turns) -> Result<(), UserError> {
     Err(UserError::new(&codes::DEFECT, message))
 }
 
-/// Reads a row of the journal's tables.
+/// Reads one row of the job tables.
 async fn read(store: &dyn Engine) -> Result<(), UserError> {
     let newest = JobFilter {
         rows_max: 1,
@@ -465,7 +463,7 @@ async fn read(store: &dyn Engine) -> Result<(), UserError> {
     Ok(store.jobs(newest).await.map(drop)?)
 }
 
-/// Reads a row of what was learned.
+/// Reads one receipt through the knowledge actor.
 async fn recall(knowledge: &KnowledgeHandle) -> Result<(), UserError> {
     Ok(knowledge.open_receipts(1).await.map(drop)?)
 }

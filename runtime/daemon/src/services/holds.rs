@@ -1,12 +1,14 @@
-//! Work that operators hold back or let go on with less, for one caller at a time.
+//! The hold service, through which operators pause, kill or degrade work.
 //!
-//! Agents ask what lies in memory, and the store tells the next daemon. So a hold counts in memory first and is written
-//! then: nothing of its work begins behind the answer. It is lifted in the other order. A caller of one tenant holds back its
-//! work alone, also with the scope `all`, and is told of no name that another tenant may have given. A developer, who may end a
-//! job, may pause one as well, and lets go on what that developer has paused.
+//! Agents check the holds in memory, and the store preserves them across restarts. A hold is therefore applied in
+//! memory before it is written, so that none of its work starts after the response. It is lifted in the opposite order.
 //!
-//! Every change starts from the stored rows and is retried if another node was faster. In a cluster, a hold is acknowledged when
-//! every node has applied it or lost its lease.
+//! A caller that is limited to one tenant affects only that tenant's work, even with the scope `all`, and is never
+//! shown a name that another tenant may have chosen. A developer, who may cancel a job, may also pause one and lift
+//! their own holds.
+//!
+//! Every change starts from the stored rows and is retried if another node changed them first. In a cluster, a hold is
+//! acknowledged once every node has applied it or lost its lease.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -45,29 +47,28 @@ pub(crate) use restore::restored_at;
 use sync::Applied;
 pub(crate) use sync::stored_holds;
 
-/// What the service stands on.
+/// The dependencies of the hold service.
 pub struct HoldServiceArguments {
-    /// Where holds are kept.
+    /// The store that persists holds.
     pub control: Arc<dyn ControlStore>,
-    /// What agents ask.
+    /// The in-memory holds, which agents check.
     pub holds: Arc<Holds>,
-    /// What leads ask.
+    /// The in-memory degradation levels, which leads check.
     pub levels: Arc<Levels>,
-    /// Whose jobs go on when work is let go on.
+    /// The job service, which resumes jobs when a hold is lifted.
     pub jobs: JobService,
-    /// The nodes on which holds count.
+    /// The cluster whose nodes must apply each hold.
     pub cluster: Cluster,
-    /// Its clocks.
     pub clock: Arc<dyn Clock>,
 }
 
-/// The holds of a daemon. Clones are the same service.
+/// A handle to the daemon's hold service.
 #[derive(Clone)]
 pub struct HoldService {
     shared: Arc<Shared>,
 }
 
-/// What the views of all callers have in common.
+/// The state shared by all callers.
 struct Shared {
     control: Arc<dyn ControlStore>,
     holds: Arc<Holds>,
@@ -75,16 +76,16 @@ struct Shared {
     jobs: JobService,
     cluster: Cluster,
     clock: Arc<dyn Clock>,
-    /// Held from the look at what stands until memory and store agree again.
+    /// Locked from reading the current holds until memory and store agree again.
     changing: Mutex<Applied>,
 }
 
 impl HoldService {
-    /// Most jobs that a tenant holds back, and most other parts of its work; the same goes for all tenants together, and for
-    /// levels.
+    /// Maximum number of holds per tenant, counted separately for job scopes and other scopes. The same limit applies
+    /// to holds across all tenants, and to degradation levels.
     pub const HOLDS_MAX: usize = 100;
 
-    /// Holds back what an earlier daemon did, and lets go on with less what did so. Before it answers, no job may go on.
+    /// Applies the stored holds and degradation levels. No job may resume before this returns.
     pub async fn open(arguments: HoldServiceArguments) -> Result<Self, UserError> {
         let HoldServiceArguments {
             control,
@@ -114,7 +115,7 @@ impl HoldService {
         Ok(Self { shared })
     }
 
-    /// Holds and levels as a caller may change them.
+    /// Returns the API for holds and degradation levels for `caller`.
     pub fn control(&self, caller: &Caller) -> Arc<dyn HoldControl> {
         Arc::new(HoldDesk {
             service: self.clone(),
@@ -150,12 +151,13 @@ impl Shared {
     ) -> Result<Option<Hold>, UserError> {
         let scope = &request.scope;
         let cuts_off = request.cuts_off;
-        // However many jobs developers have paused, an operator can stop everything.
+        // Count job holds separately, so that an operator can stop everything however many jobs developers have paused.
         let is_alike = |other: &Scope| matches!(other, Scope::Job(_)) == matches!(scope, Scope::Job(_));
         let mut standing = self.holds.list();
         standing.retain(|hold| hold.tenant == caller.tenant && is_alike(&hold.scope));
         let known = standing.iter().find(|hold| hold.scope == *scope);
-        // A developer, who may lift its own hold, must not lift that of an operator with it.
+        // An operator replaces someone else's hold. Otherwise a developer could lift their own hold, and the operator's
+        // with it.
         let stands = known
             .filter(|known| caller_id(&known.by) == caller_id(&caller.name) || caller.role < Role::Operator);
         let hold = match stands {
@@ -187,7 +189,7 @@ impl Shared {
             version: stored.version,
             value: sync::value_of(hold.clone(), stored.kill)?,
         };
-        // An existing hold cuts calls off even if the disk is full.
+        // If the hold already exists, abort its calls before writing, so that this works even if the disk is full.
         match stands {
             Some(_) => self.holds.cut_off(&hold),
             None => self.holds.set(hold.clone()),
@@ -209,8 +211,8 @@ impl Shared {
         Ok(Some(hold))
     }
 
-    /// What is on record of what a caller does with a part of the work. What concerns one tenant is told to it, also where an
-    /// operator of all tenants does it.
+    /// Builds the audit log entry for a command on a scope. An entry about one tenant is visible to that tenant, even
+    /// if an operator of all tenants acted.
     fn entry(&self, command: &str, scope: &Scope, caller: &Caller) -> AuditEntry {
         let by = (caller, self.clock.now());
         let mut entry = AuditEntry::new(by, command, &scope.to_string(), AuditEntry::DONE);
@@ -246,7 +248,8 @@ impl Shared {
         let Some(hold) = known else {
             let other = standing.iter().find(|hold| hold.scope == *scope);
             let message = match (&caller.tenant, other.and_then(|hold| hold.tenant.as_ref())) {
-                // The same for each scope: whether others hold it back may not be theirs to know.
+                // Use the same message for every scope, because a tenant may not be allowed to know about others'
+                // holds.
                 (Some(tenant), _) => format!(
                     "tenant `{tenant}` has no hold on `{scope}`, and only an operator of all tenants may lift other holds"
                 ),
@@ -265,7 +268,7 @@ impl Shared {
     }
 }
 
-/// Under which name it is kept what operators of a tenant, or of all, say of a part of the work.
+/// Returns the row name of a hold or degradation level on `scope`, set by the operators of `tenant` or of all tenants.
 fn name_of(tenant: Option<&TenantId>, scope: &Scope) -> String {
     let tenant = tenant.map_or("", TenantId::as_str);
     format!("{tenant}/{scope}")
@@ -275,7 +278,7 @@ fn encoded(value: &impl Serialize) -> Result<Vec<u8>, UserError> {
     rmp_serde::to_vec(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-/// Refuses those who may pause jobs of their own and nothing else.
+/// Rejects callers below the operator role, who may pause only individual jobs.
 fn demand_operator(caller: &Caller) -> Result<(), UserError> {
     if caller.role >= Role::Operator {
         return Ok(());
@@ -287,25 +290,26 @@ fn demand_operator(caller: &Caller) -> Result<(), UserError> {
     Err(UserError::new(&codes::CALLER_REFUSED, message))
 }
 
-/// Whether a caller is told what operators of a tenant, or of all, say of a part of the work.
+/// Whether `caller` may see a hold or degradation level on `scope`, set by the operators of `tenant` or of all tenants.
 fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &Scope) -> bool {
     let Some(own) = &caller.tenant else { return true };
     match (tenant, scope) {
         (Some(tenant), _) | (None, Scope::Tenant(tenant)) => tenant == own,
         (None, Scope::All | Scope::Effects | Scope::Draft | Scope::Triggers | Scope::Provider(_)) => true,
-        // The name may be another tenant's. A job that meets the hold says so itself.
+        // The name may belong to another tenant. An affected job reports the hold itself.
         (None, Scope::Job(_) | Scope::Bundle(_) | Scope::Role(_) | Scope::Tool(_)) => false,
     }
 }
 
-/// The holds as one caller may change them.
+/// The hold API of one caller.
 struct HoldDesk {
     service: HoldService,
     caller: Caller,
 }
 
 impl HoldDesk {
-    /// Refuses what this caller cannot hold back or slow down. What belongs to another tenant is answered as what does not exist.
+    /// Rejects a scope that this caller may not hold or degrade, or a reason that is too long. Another tenant's
+    /// resources are reported as nonexistent.
     async fn check(&self, scope: &Scope, because: &str) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::REQUEST_INVALID, message));
         if because.chars().count() > HoldRequest::BECAUSE_CHARS_MAX {
@@ -329,8 +333,8 @@ impl HoldDesk {
         }
     }
 
-    /// Lets go of the caller's holds on jobs that were cancelled or are gone, where it has as many holds as there may be: an
-    /// operator who has stopped a hundred jobs over the months can stop the next one.
+    /// If the hold limit is reached, lifts the caller's holds on jobs that were cancelled or no longer exist, so that
+    /// old holds do not prevent a new one.
     async fn make_room(&self) {
         let shared = &self.service.shared;
         let mut standing = shared.holds.list();
@@ -346,7 +350,7 @@ impl HoldDesk {
                 Err(problem) => problem.code == &codes::JOB_NOT_FOUND,
             };
             if is_over {
-                // One that stays counts, and its caller is told so.
+                // A hold that cannot be lifted still counts toward the limit, which is reported to the caller.
                 let _ = shared.lift(&hold.scope, &self.caller).await;
             }
         }
@@ -381,7 +385,7 @@ impl HoldControl for HoldDesk {
             let holding = async move { Ok((shared.hold(request, &caller).await?, ready(()))) };
             let held = self.service.shared.jobs.carry_out(holding).await;
             if held.is_err() {
-                // Jobs may have met it before it was taken back.
+                // Jobs may have paused on the hold before it was rolled back.
                 self.service.shared.jobs.go_on_with_held();
             }
             let placed = held?;
@@ -401,7 +405,7 @@ impl HoldControl for HoldDesk {
             };
             let lifting = async move {
                 match shared.lift(&scope, &caller).await {
-                    // It has failed, and no operator has held it back.
+                    // There is no hold: the jobs paused because the provider failed.
                     Err(problem) if problem.code == &codes::HOLD_NOT_FOUND && stopped.is_some() => {
                         let entry = shared.entry("resume", &scope, &caller);
                         shared.control.record(entry, None).await?;

@@ -1,4 +1,4 @@
-//! The reports that only a running daemon can give, for one caller.
+//! Reports that only a running daemon can produce, scoped to one caller.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use super::webhooks::Webhooks;
 
 mod spending;
 
-/// Bytes on each side of a quotation; a multiple of every encoding's unit.
+/// The bytes of context on each side of a quotation. A multiple of every encoding's code unit size.
 const CONTEXT_BYTES: u64 = 2048;
 
 /// The services that the reports come from.
@@ -197,12 +197,13 @@ fn changed(path: &str) -> UserError {
     UserError::new(&codes::INPUT_CHANGED, message)
 }
 
-/// Splits the bytes from offset `from` around a quotation. Returns `None` if they do not contain it at its place.
+/// Splits `bytes`, which start at offset `from`, into the preceding text, the quotation and the following text. Returns
+/// `None` if the quotation is not at its recorded position.
 fn in_context(cited: &Citation, bytes: &[u8], from: u64) -> Option<[String; 3]> {
     let (before, rest) = bytes.split_at_checked(index(cited.start - from))?;
     let (quote, after) = rest.split_at_checked(index(cited.end.checked_sub(cited.start)?))?;
     let quote = decode(quote, cited.encoding).filter(|quote| *quote == cited.quote)?;
-    // The outer ends may cut through a character.
+    // The outer ends may split a character.
     let before = (0..4).find_map(|cut| decode(before.get(cut..)?, cited.encoding));
     let after = (0..4).find_map(|cut| decode(&after[..after.len().checked_sub(cut)?], cited.encoding));
     Some([before.unwrap_or_default(), quote, after.unwrap_or_default()])

@@ -1,14 +1,14 @@
-//! What may come in: jobs as callers hand them in, and the documents that they send.
+//! Admission control for submitted jobs, and document uploads.
 //!
-//! The owner of a process can read what it can, so its paths stand as they are. Another caller names a folder or a bundle
-//! by the word under which the operator has listed it, or an upload of its tenant. Its paths are never joined to one of
-//! this machine before each part of them is looked at, and the result must lie where it began, links included. What it is
-//! told names what it has asked for, and no path of this machine. An entry for other tenants is treated as if it did not exist.
+//! The process's owner can read whatever the process can, so the owner's absolute paths are used unchanged. Other
+//! callers refer to a folder or bundle by its name in the configuration, or to an upload of their tenant. Every
+//! component of such a path is validated before it is joined to a local path, and the result must stay inside its root
+//! after symlinks are resolved. Errors repeat the requested name and never reveal a local path. An entry that is
+//! restricted to other tenants is treated as missing.
 //!
 //! A single daemon journals the resolved paths. A cluster journals the names, because the paths differ between nodes.
 //!
-//! What an operator has set for a tenant, such as its models, holds for each of its jobs, also where the owner hands them
-//! in.
+//! A tenant's configured limits, such as its allowed models, apply to all its jobs, even if the owner submits them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -50,25 +50,26 @@ use crate::{boot, bundles, notices, words};
 
 pub mod needs;
 
-/// The provider whose models are files with answers.
+/// The provider whose models are script files with canned responses.
 const SCRIPTED: &str = "scripted";
 
-/// Most inputs of a job that comes from elsewhere. Opening them takes longer than their number says.
+/// Maximum number of inputs in a job from a caller other than the owner. The time to open them grows faster than their
+/// number.
 const INPUTS_MAX: usize = 100;
 
-/// Most characters of a wrong name that an answer repeats.
+/// Maximum number of characters of an invalid name that an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 
-/// Bytes that are packed and sent at once.
+/// The size of one chunk of a streamed archive.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Chunks that are packed before the first of them is sent.
+/// Maximum number of chunks that are packed ahead of the stream's reader.
 const CHUNKS_AHEAD: usize = 4;
 
-/// An archive on its way.
+/// An archive as a stream of chunks.
 type Chunks = BoxStream<'static, io::Result<Vec<u8>>>;
 
-/// Takes jobs in for the own process: as they are.
+/// Admission for in-process callers, which accepts every job.
 pub struct Unrestricted;
 
 impl Admission for Unrestricted {
@@ -80,20 +81,20 @@ impl Admission for Unrestricted {
     }
 }
 
-/// Finds the bundle that a tenant has pushed under a name, in the version that is in use. Blocks on the store.
+/// Finds the active version of the bundle that a tenant pushed under a name. Blocks on the store.
 pub type FindPushed = Arc<dyn Fn(&TenantId, &str) -> Result<Option<PathBuf>, UserError> + Send + Sync>;
 
-/// Takes jobs in for the callers of a daemon.
+/// Admission for a daemon's callers, which resolves names and enforces tenant limits.
 pub struct Intake {
-    /// What holds now: folders and bundles by the names that callers use, and what tenants may do.
+    /// The current configuration, with the named folders and bundles and the tenants' limits.
     pub serve: LiveConfig,
-    /// Scripts that may answer as models, by name.
+    /// The names of the scripts that callers may use as models.
     pub scripts: BTreeSet<String>,
-    /// What they have sent.
+    /// The callers' uploads.
     pub files: Files,
-    /// Bundles that they have pushed.
+    /// Looks up the bundles that callers have pushed.
     pub pushed: FindPushed,
-    /// The node's providers; `None` outside a cluster, where jobs have no needs.
+    /// The node's resources; `None` outside a cluster, where jobs are not matched to nodes.
     pub equipment: Option<Equipment>,
 }
 
@@ -243,12 +244,12 @@ impl Admission for Intake {
     }
 }
 
-/// Whether there are entries, and a tenant may use none of them.
+/// Whether there is at least one entry and the tenant may use none of them.
 fn are_for_others<'a>(entries: impl Iterator<Item = &'a Listed>, tenant: &TenantId) -> bool {
     entries.map(|entry| entry.is_for(tenant)).max() == Some(false)
 }
 
-/// Whether a path is taken as it is.
+/// Whether a path is used unchanged instead of being resolved as a name.
 fn may_stand(caller: &Caller, path: &Path) -> bool {
     caller.is_owner && path.is_absolute()
 }
@@ -303,7 +304,7 @@ impl Intake {
             [name, ref below @ ..] => {
                 let folder = serve.folders.get(name).filter(|folder| folder.is_for(tenants[0]));
                 let found = folder.and_then(|folder| inside(&folder.path, &PathBuf::from_iter(below)));
-                // A listed folder may hold the data directory, and with it what every tenant has sent.
+                // A configured folder may contain the data directory, and thus every tenant's uploads.
                 let found = found.filter(|(full, _)| !self.files.holds(full));
                 (name.to_owned(), found.ok_or_else(refused)?)
             }
@@ -315,7 +316,7 @@ impl Intake {
         Ok(Path::new(&name).iter().chain(&below).collect())
     }
 
-    /// Finds an upload of the first of these tenants that has it.
+    /// Finds an upload by name, trying the tenants in order.
     fn upload(&self, name: &str, tenants: [&TenantId; 2]) -> Result<Option<(FileKey, PathBuf)>, StoreError> {
         let Ok(digest) = name.parse() else {
             return Ok(None);
@@ -333,7 +334,7 @@ impl Intake {
         Ok(None)
     }
 
-    /// Where the bundle lies that is meant.
+    /// Resolves a caller's bundle reference to a local directory.
     fn bundle(&self, caller: &Caller, tenant: &TenantId, named: BundleRef) -> Result<BundleRef, UserError> {
         let serve = self.serve.now();
         let refused = |name: &Path| {
@@ -352,12 +353,13 @@ impl Intake {
                 };
                 Ok(BundleRef::Folder(std::path::absolute(&place).unwrap_or(place)))
             }
-            // By its address a caller could have the bundle of another tenant.
+            // An address would let a caller use another tenant's bundle.
             BundleRef::Kept { name, .. } => refused(Path::new(&name)),
         }
     }
 
-    /// The bundle that the operator has listed under a name, else the one that the tenant has pushed.
+    /// Finds a bundle by name: first in the configuration, then among the built-in bundles, then among those the tenant
+    /// has pushed.
     fn named_bundle(&self, tenant: &TenantId, name: &Path) -> Result<Option<PathBuf>, UserError> {
         match (self.listed_bundle(tenant, name), name.to_str()) {
             (None, Some(name)) => {
@@ -375,8 +377,8 @@ impl Intake {
             .map(|bundle| bundle.path.clone())
     }
 
-    /// Refuses models that the tenant may not use, and scripts but for those that are listed: a script is a file of this
-    /// machine, of which the owner may name any.
+    /// Rejects models that the tenant may not use. Also rejects scripts that are not configured, unless the caller is
+    /// the owner, because a script is a local file.
     fn check_models(
         &self,
         caller: &Caller,
@@ -395,7 +397,7 @@ impl Intake {
         };
         let of_roles = roles.iter().flat_map(|roles| roles.bundle().roles.values());
         let mut models = spec.models(of_roles);
-        // Without a model in the job, the agents of workers name theirs in each call.
+        // If the job sets no model, agents that run in SDK workers name one in each call.
         if roles
             .as_ref()
             .is_some_and(|roles| planner::is_for_workers(roles.bundle()))
@@ -440,7 +442,8 @@ fn check_inputs(spec: &JobSpec) -> Result<(), UserError> {
     Err(UserError::new(&codes::REQUEST_INVALID, message))
 }
 
-/// Keeps a workspace from giving a caller more of a listed directory than its documents: no hidden files, and no write.
+/// Limits a workspace to the documents of a configured directory: hides hidden files and rejects `apply`. The owner's
+/// absolute paths are exempt.
 fn restrict_workspace(caller: &Caller, spec: &mut JobSpec) -> Result<(), UserError> {
     let is_own = spec.inputs.iter().all(|input| may_stand(caller, &input.path));
     let Some(workspace) = spec.workspace.as_mut().filter(|_| !is_own) else {
@@ -454,7 +457,8 @@ fn restrict_workspace(caller: &Caller, spec: &mut JobSpec) -> Result<(), UserErr
     Ok(())
 }
 
-/// Refuses a workspace in which a pushed bundle would run commands. Without a workspace its roles are not offered `bash`.
+/// Rejects a workspace in which a pushed bundle would run commands. Without a workspace, its roles are not offered
+/// `bash`.
 fn check_commands(spec: &JobSpec) -> Result<(), UserError> {
     let (Some(_), Some(BundleRef::Folder(path))) = (&spec.workspace, &spec.bundle) else {
         return Ok(());
@@ -478,8 +482,8 @@ fn check_commands(spec: &JobSpec) -> Result<(), UserError> {
     Err(UserError::new(&codes::CALLER_REFUSED, message))
 }
 
-/// Refuses lessons of one tenant that the agents of all others would be told: the authors of its documents would speak to
-/// them. A group is joined by those who want to hear it.
+/// Rejects public sharing by a caller that is limited to one tenant, because the authors of its documents could then
+/// influence every tenant's agents. Sharing with a group is allowed, since its members opt in.
 fn check_share(caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
     if caller.tenant.is_none() || spec.knowledge.share != Visibility::Public {
         return Ok(());
@@ -496,7 +500,7 @@ fn shown(path: &Path) -> String {
     words::shortened(&path.to_string_lossy(), SHOWN_CHARS_MAX)
 }
 
-/// The names in a table that a tenant may use, for a person.
+/// Formats the names in `table` that a tenant may use, for an error message.
 fn listed(table: &BTreeMap<String, Listed>, tenant: &TenantId) -> String {
     let own = table.iter().filter(|(_, entry)| entry.is_for(tenant));
     let names: Vec<String> = own.map(|(name, _)| format!("`{name}`")).collect();
@@ -507,8 +511,8 @@ fn listed(table: &BTreeMap<String, Listed>, tenant: &TenantId) -> String {
     }
 }
 
-/// The names of which a path consists; nothing where one of them is empty or begins with a dot, as `..` and hidden files
-/// do. A slash at its end is no harm.
+/// Splits a path into its components, ignoring a trailing slash. Returns `None` if a component is empty, contains NUL,
+/// or starts with a dot, as `..` and hidden files do.
 fn plain_parts(path: &Path) -> Option<Vec<&str>> {
     let text = path.to_str()?;
     let parts: Vec<&str> = text.strip_suffix('/').unwrap_or(text).split('/').collect();
@@ -516,7 +520,7 @@ fn plain_parts(path: &Path) -> Option<Vec<&str>> {
     parts.iter().all(is_plain).then_some(parts)
 }
 
-/// Takes documents in for a caller, as many as its tenant may keep.
+/// Returns a caller's upload service, which enforces its tenant's upload quota.
 pub fn uploads(files: Files, serve: LiveConfig, caller: &Caller) -> Arc<dyn Uploads> {
     Arc::new(Inbox {
         files,
@@ -525,7 +529,7 @@ pub fn uploads(files: Files, serve: LiveConfig, caller: &Caller) -> Arc<dyn Uplo
     })
 }
 
-/// The uploads of a tenant.
+/// The upload service of one tenant.
 struct Inbox {
     files: Files,
     serve: LiveConfig,
@@ -539,13 +543,13 @@ impl Uploads for Inbox {
                 let message = "too many concurrent uploads; retry later";
                 UserError::new(&codes::SERVER_BUSY, message)
             })?;
-            // It is unpacked when all of it is there: a slow caller must not hold a thread.
+            // Receive the whole archive before unpacking it, so that a slow caller cannot block a thread.
             let draft = self.files.local.draft().map_err(not_kept)?;
             let draft = received(draft, archive).await?;
             let store = Arc::clone(&self.files.store);
             let tenant = self.tenant.clone();
             let bytes_max = self.serve.now().tenant(&tenant).uploads_bytes_max;
-            // It completes even if the caller disconnects, so that no draft remains.
+            // This task completes even if the caller disconnects, so no temporary file is left behind.
             let taking = tokio::task::spawn_blocking(move || {
                 let taken = block_on(store.put_upload(tenant, draft, bytes_max));
                 drop(room);
@@ -559,7 +563,7 @@ impl Uploads for Inbox {
     }
 }
 
-/// Writes an archive down as it comes in.
+/// Streams an archive into `draft`, and returns the file rewound.
 async fn received(draft: File, mut archive: Chunks) -> Result<File, UserError> {
     let not_written = |error: io::Error| {
         let code = match error.kind() {
@@ -578,7 +582,7 @@ async fn received(draft: File, mut archive: Chunks) -> Result<File, UserError> {
     Ok(draft.into_std().await)
 }
 
-/// Why an archive has not come in whole. Its sender may have said so itself.
+/// Converts the error of an incomplete archive stream, preserving any error that the sender put in it.
 fn cut_off(error: io::Error) -> UserError {
     let error = match error.downcast::<UserError>() {
         Ok(problem) => return problem,
@@ -593,7 +597,7 @@ fn cut_off(error: io::Error) -> UserError {
     }
 }
 
-/// Why an archive was not taken.
+/// Converts a failure to store an upload into the caller's error.
 fn not_kept(error: StoreError) -> UserError {
     match error {
         StoreError::Invalid { detail } => {
@@ -603,13 +607,13 @@ fn not_kept(error: StoreError) -> UserError {
     }
 }
 
-/// Packs the documents of these inputs as an archive, under the names that they have in a job on this machine. Where one
-/// cannot be read, the error in the stream holds a [`SourceError`].
+/// Packs the documents of `inputs` into an archive, under the names they would have in a local job. If one cannot be
+/// read, the stream's error wraps a [`SourceError`].
 pub fn pack(inputs: Vec<InputSpec>) -> Chunks {
     packed(move |out| write_archive(&inputs, out))
 }
 
-/// Packs the files of a workspace likewise, including empty and binary ones.
+/// Like [`pack`], but packs the files of a workspace, including empty and binary ones.
 pub fn pack_workspace(inputs: Vec<InputSpec>) -> Chunks {
     packed(move |out| {
         let visible = WorkspaceSpec {
@@ -636,7 +640,7 @@ fn header_of(bytes: u64) -> tar::Header {
 
 fn packed(write: impl FnOnce(Outgoing) -> io::Result<()> + Send + 'static) -> Chunks {
     let (sender, mut receiver) = mpsc::channel(CHUNKS_AHEAD);
-    // It ends with the archive, or when no reader is left.
+    // The task ends when the archive is complete or the stream is dropped.
     let packing = tokio::task::spawn_blocking(move || write(Outgoing(sender)));
     let chunks = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
     let end = stream::once(packing).filter_map(|ended| {
@@ -647,7 +651,7 @@ fn packed(write: impl FnOnce(Outgoing) -> io::Result<()> + Send + 'static) -> Ch
 }
 
 fn write_archive(inputs: &[InputSpec], out: Outgoing) -> io::Result<()> {
-    // Without an extractor: the daemon needs the original files, and extracts their text itself.
+    // Open without an extractor, because the daemon needs the original files and extracts their text itself.
     let sources = FolderSources::open(inputs, SourceLimits::default()).map_err(io::Error::other)?;
     let Listing { documents, skipped } = sources.list().map_err(io::Error::other)?;
     let mut files: BTreeMap<String, u64> = documents
@@ -697,7 +701,7 @@ fn extractable_bytes(sources: &FolderSources, file: &Skipped) -> Result<Option<u
         .then_some(bytes.len() as u64))
 }
 
-/// The bytes of a file, as many as it had when it was listed.
+/// A reader that yields as many bytes of a file as it had when it was listed.
 struct Content<'a> {
     sources: &'a FolderSources,
     path: &'a str,
@@ -723,7 +727,7 @@ impl Read for Content<'_> {
     }
 }
 
-/// Hands what is written on to the reader of a stream.
+/// A blocking writer that forwards its bytes to a stream.
 struct Outgoing(mpsc::Sender<Vec<u8>>);
 
 impl Write for Outgoing {

@@ -1,9 +1,8 @@
-//! The jobs of a colony, for one caller at a time; and what keeps them going for months: a bound on those that run, jobs
-//! that go on after a restart, and a drain.
+//! The job service: submission, the concurrency limit, resumption after a restart, and draining.
 //!
-//! One [wall] stands between tenants: every method that takes the id of a job goes through it, and what is not
-//! the caller's is answered as what does not exist. What begins or ends a run is carried out in a task of its own,
-//! because a request is dropped wherever it stands when its connection breaks, and a run must not be left half begun.
+//! Tenant isolation is enforced in one module, [`wall`]. Every method that takes a job id goes through it, and a job
+//! that the caller may not see is reported as missing. Operations that start or end a run execute in a detached task,
+//! because a request's future is dropped when its connection breaks, and a run must not be left half started.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -82,45 +81,44 @@ mod watching;
 mod why;
 mod writers;
 
-/// The end of the error for a tenant that has most of a node's slots.
+/// The end of the error message for a tenant that holds most of a node's slots.
 const RESERVED: &str = "the remaining slots are reserved for other tenants";
 
-/// The start of the detail of a job that a single daemon failed to run, and leaves to a person or to its next start.
+/// The prefix of the detail of a job that a single daemon failed to run. The job waits for a person or the daemon's
+/// next start.
 pub(super) const CANNOT_RUN: &str = "the daemon cannot run the job";
 
-/// The detail of the pause of a job that waits for a node with its resources.
+/// The pause detail of a job that waits for a node with the resources it needs.
 pub(super) const STRANDED: &str = "no node has the resources that the job needs";
 
-/// Most characters of one text of a job, such as why a task has failed, where much is told of it at once.
+/// Maximum number of characters of one text, such as a task's failure message, in a response that contains many.
 const TEXT_CHARS_MAX: usize = 300;
 
-/// What the service stands on.
+/// The dependencies of a [`JobService`].
 pub struct JobServiceArguments {
-    /// Who leads the jobs.
+    /// The node that runs the jobs.
     pub node: Node,
     /// The daemons that share the jobs, which may be this one alone.
     pub cluster: Cluster,
-    /// Where they are kept.
     pub store: Arc<dyn Store>,
-    /// Where is written down which job was submitted under which key, how starts have ended, and who changes jobs. A daemon has
-    /// one; without it keys are ignored.
+    /// Stores idempotency keys, the outcomes of daemon starts, and the audit log. A daemon has one; without it,
+    /// idempotency keys are ignored.
     pub control: Option<Arc<dyn ControlStore>>,
-    /// What may be submitted for whom.
+    /// Decides which jobs each caller may submit.
     pub admission: Arc<dyn Admission>,
-    /// Its clocks.
     pub clock: Arc<dyn Clock>,
-    /// Most jobs that run at once, at least 1; one more is refused with [`codes::SERVER_BUSY`].
+    /// Maximum number of concurrent jobs, at least 1. Further jobs are rejected with [`codes::SERVER_BUSY`].
     pub jobs_max: usize,
 }
 
-/// The jobs of a node for its callers. Clones are the same service.
+/// The service through which callers submit, read and change a node's jobs. Clones share their state.
 #[derive(Clone)]
 pub struct JobService {
     shared: Arc<Shared>,
     tasks: Tasks,
 }
 
-/// What the views of all callers have in common.
+/// The state that all callers of a [`JobService`] share.
 struct Shared {
     node: Node,
     cluster: Cluster,
@@ -131,29 +129,30 @@ struct Shared {
     admission: Arc<dyn Admission>,
     clock: Arc<dyn Clock>,
     places: Arc<Places>,
-    /// The slots of the model endpoint's plain calls, which take none of `places`.
+    /// A separate slot pool for the model endpoint's plain calls, which do not count against `places`.
     call_places: Arc<Places>,
     turns: Turns,
     ownership: Ownership,
     /// Wakes the claim loop.
     claiming: Notify,
-    /// Wakes the watchers of jobs without a run: a job has started, or was released.
+    /// Wakes the watchers of jobs that are not running, when a job starts or is released.
     changed: Notify,
     /// Whether the service was opened and is not shutting down.
     is_serving: AtomicBool,
-    /// How often it has gone on with held jobs.
+    /// The number of times that held jobs have been woken.
     liftings: AtomicU64,
-    /// The number of child jobs that this node has placed.
+    /// The number of child jobs that this node has assigned to a node.
     placements: AtomicUsize,
     bodies: Arc<Bodies>,
     /// Only a daemon has rollouts.
     rollouts: OnceLock<Arc<Rollouts>>,
 }
 
-/// Room for one run of a job.
+/// A permit for one run of a job, which holds the run's slot.
 struct Room {
     shared: Arc<Shared>,
-    /// How often held work had been let go on when it was taken, which is before the run begins.
+    /// The number of hold releases when this permit was acquired. If it has changed by the end of the run, the job may
+    /// have missed its wake-up while it was pausing.
     liftings: u64,
     place: Place,
 }
@@ -167,7 +166,7 @@ impl Room {
         }
     }
 
-    /// Waits for the end of a run, releases its job, and counts it for its rollout.
+    /// Waits for a run to end, releases its job, and reports the outcome to its rollout.
     async fn follow(self, JobRun { job_id, watch }: JobRun) {
         let rollouts = self.shared.rollouts.get().cloned();
         self.shared.changed.notify_waiters();
@@ -176,7 +175,7 @@ impl Room {
             .detail
             .contains(Obstacle::RIVAL_TABLE)
             .then(|| Arc::downgrade(&self.shared));
-        // Boxed, so that a running job does not hold their memory.
+        // Boxed, so that these futures take no memory while the job runs.
         Box::pin(self.release(job_id, end)).await;
         if let Some(rollouts) = rollouts {
             Box::pin(rollouts.ended(job_id)).await;
@@ -189,7 +188,7 @@ impl Room {
     async fn release(self, job_id: JobId, end: JobEnd) {
         let shared = &self.shared;
         let tenant = self.place.tenant.clone();
-        // Released at once: a command has room for one job, and may already be answering what this one paused for.
+        // Free the slot first: a CLI command has only one, and may already be responding to this job's pause.
         drop(self.place);
         if let Some(problem) = &end.problem {
             return shared.release_failed(job_id, &tenant, problem).await;
@@ -199,16 +198,17 @@ impl Room {
         if shared.node.is_leading(job_id) {
             return;
         }
-        // Nobody would answer a shadow or raise its budget.
+        // Nobody will answer a paused shadow or raise its budget, so it is cancelled.
         let is_stuck =
             job_id.is_shadow() && !matches!(end.reason, Some(ReasonCode::Held | ReasonCode::Interrupted));
         if end.status.is_terminal() || is_stuck && shared.node.cancel(job_id).await.is_ok() {
             return shared.assign(Assignment::new(job_id, tenant)).await;
         }
-        // While its last calls ended, what it had met may have been lifted: it was not paused yet, and was passed over.
+        // A hold may have been released while the job's last calls finished. The job was not paused yet, so the wake-up
+        // skipped it.
         let is_missed = shared.liftings.load(Ordering::SeqCst) != self.liftings;
         let held = if is_missed { Held::MayResume } else { Held::Waits };
-        // A caller may have had its turn since the end, and released the job.
+        // Acquire the job again, because a caller may have locked and released it since the run ended.
         if shared.acquire(job_id, &tenant).await.is_ok() {
             shared.release(job_id, &tenant, held).await;
         }
@@ -216,7 +216,7 @@ impl Room {
 }
 
 impl JobService {
-    /// A service over a node that has started.
+    /// Creates the service for a node that has already started.
     pub fn new(arguments: JobServiceArguments) -> Self {
         let is_alone = !arguments.cluster.is_shared();
         let shared = Shared {
@@ -248,22 +248,24 @@ impl JobService {
         service
     }
 
-    /// Lets rollouts place new jobs and count their ends.
+    /// Enables rollouts, which then choose the bundle version of new jobs and count their outcomes.
     pub(crate) fn roll_out(&self, rollouts: Arc<Rollouts>) {
         self.shared.rollouts.get_or_init(|| rollouts);
     }
 
-    /// Lets this many jobs run at once from now on. Where more do, they go on, and their places go when they end.
+    /// Changes the limit on concurrent jobs. Jobs above a lowered limit keep running, and their slots disappear when
+    /// they end.
     pub fn set_jobs_max(&self, jobs_max: usize) {
         self.shared.places.set_jobs_max(jobs_max);
         self.shared.claiming.notify_one();
     }
 
-    /// Starts the claim loop, and returns the number of jobs that earlier daemons have left open.
+    /// Starts the claim loop, and returns the number of jobs that earlier daemons left open.
     ///
-    /// A single daemon finds these jobs in its journals, and resumes them within about half of its slots, so that new jobs find
-    /// room. If earlier daemons died repeatedly, it resumes the suspects in groups, and leaves the job with which they died to a
-    /// person. A node of a cluster looks only for held jobs, and returns 0: the jobs of a node become due when it departs.
+    /// A single daemon finds these jobs in its journals and resumes them in about half of its slots, which leaves
+    /// capacity for new jobs. If earlier daemons crashed repeatedly, it resumes the suspects in groups, and leaves the
+    /// job that caused the crashes to a person. A cluster node only searches for held jobs and returns 0, because a
+    /// node's jobs become due when it leaves.
     pub async fn open(&self) -> Result<usize, UserError> {
         let shared = &self.shared;
         let mut count = 0;
@@ -290,20 +292,22 @@ impl JobService {
         Ok(count)
     }
 
-    /// Goes on, in the background and with the same room, with the jobs that have paused over held work or a used-up budget
-    /// of their tenant, and with those that wait because it had as many jobs as it might. Those that would only pause again
-    /// stay as they are. Several nodes may call this for the same cause.
+    /// Resumes, in the background, the jobs that wait because of a hold, an exhausted tenant budget or their tenant's
+    /// job limit. The claim loop's slot limit applies, and jobs that would only pause again are skipped. Several nodes
+    /// may call this for the same cause.
     pub fn go_on_with_held(&self) {
         self.shared.claiming.notify_one();
         self.tasks.spawn(self.going_on_with_held());
     }
 
-    /// The same as work that is yet to be done, and that may be done behind [other work](Self::carry_out).
+    /// Like [`Self::go_on_with_held`], but returns the work as a future, for example to follow [other
+    /// work](Self::carry_out).
     pub(super) fn going_on_with_held(&self) -> impl Future<Output = ()> + Send + use<> {
         opening::wake_held(Arc::clone(&self.shared))
     }
 
-    /// The same for the jobs of a caller that have paused over a provider that failed; nothing where there are none.
+    /// Returns a future that resumes the caller's jobs that paused because `provider` failed, or `None` if there are no
+    /// such jobs.
     pub(super) async fn going_on_after(
         &self,
         provider: &str,
@@ -319,7 +323,7 @@ impl JobService {
         Ok(Some(Box::pin(going_on)))
     }
 
-    /// Carries work out to its end, also where its caller stops to wait, and then what follows from it.
+    /// Runs `work` to completion even if the caller stops waiting, then runs the follow-up future that it returns.
     pub(super) async fn carry_out<T, R>(
         &self,
         work: impl Future<Output = Result<(T, R), UserError>> + Send + 'static,
@@ -331,12 +335,12 @@ impl JobService {
         self.tasks.carry_out(work).await
     }
 
-    /// How many jobs of each tenant run, or are about to.
+    /// Returns the number of running or starting jobs of each tenant.
     pub fn running(&self) -> BTreeMap<TenantId, usize> {
         self.shared.places.counts()
     }
 
-    /// How many jobs have not ended, by tenant and by why they have paused.
+    /// Counts the open jobs by tenant and pause reason.
     pub(super) async fn open_jobs(&self) -> Result<OpenJobs, StoreError> {
         self.shared.store.open_jobs().await
     }
@@ -346,7 +350,7 @@ impl JobService {
         self.shared.store.open_calls().await
     }
 
-    /// Returns the time for which the first job in each tenant's queue has waited.
+    /// Returns how long the first job in each tenant's queue has waited.
     pub(super) async fn queue_ages(&self) -> Result<BTreeMap<TenantId, Duration>, StoreError> {
         self.shared.queue_ages().await
     }
@@ -356,39 +360,37 @@ impl JobService {
         Ok(self.shared.queue_of(tenant).await?.waiting)
     }
 
-    /// The jobs that run.
     pub(super) fn led(&self) -> Vec<LedJob> {
         self.shared.node.led()
     }
 
-    /// Whether an open job of a tenant runs on a bundle of this name.
+    /// Whether any open job of `tenant` uses a bundle with this name.
     pub async fn runs_on(&self, tenant: &TenantId, bundle: &str) -> Result<bool, UserError> {
         let is_its = |job: &JobRow| job.tenant == *tenant && job.bundle.as_deref() == Some(bundle);
         let found = opening::find_open(&*self.shared.store, is_its).await?;
         Ok(!found.is_empty())
     }
 
-    /// Returns the rules by which jobs are admitted.
     pub(super) fn admission(&self) -> &dyn Admission {
         &*self.shared.admission
     }
 
-    /// Returns the right to make a plain call whose job runs on this node.
+    /// Claims the right to make a plain model call whose job runs on this node.
     pub(super) fn claim_call(&self, job_id: JobId) -> Option<CallClaim> {
         self.shared.node.claim_call(job_id)
     }
 
-    /// Returns the other node that owns a job.
+    /// Returns the job's owner, if that is another node.
     pub(super) async fn remote_owner(&self, job_id: JobId) -> Result<Option<NodeId>, UserError> {
         self.shared.remote_owner(job_id).await
     }
 
-    /// The jobs that there are for a caller, to look at.
+    /// Returns read access to the jobs that `caller` may see.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn JobReads> {
         Arc::new(Reads(self.shared.wall(caller)))
     }
 
-    /// The same jobs, to submit, resume, cancel and judge.
+    /// Returns a handle with which `caller` submits, resumes, cancels and judges jobs.
     pub fn control(&self, caller: &Caller) -> Arc<dyn JobControl> {
         Arc::new(Control(self.router(caller.clone())))
     }
@@ -400,15 +402,15 @@ impl JobService {
         }
     }
 
-    /// Removes an ended job for good, unless it has gone on since this frame, and answers whether it did. One whose journal
-    /// is damaged stays for a person to look at.
+    /// Permanently removes an ended job, unless its journal has grown past `last_seq`. Returns whether it was removed.
+    /// A job with a corrupt journal is left for a person to inspect.
     pub async fn remove(&self, job_id: JobId, last_seq: u64) -> Result<bool, UserError> {
         let shared = &self.shared;
-        // A person may call a part of its work wrong, and then it runs again.
+        // Lock the job, because a person may invalidate one of its tasks, which starts a new run.
         let _turn = shared.turn_with(job_id).await;
         let tenant = match shared.store.job(job_id).await {
             Ok(Some(row)) if !shared.node.is_leading(job_id) => row.tenant,
-            // The removal reports the damage.
+            // The removal below reports the corruption.
             Err(StoreError::Corrupt { .. }) => TenantId::default(),
             other => return Ok(other.map(|_| false)?),
         };
@@ -432,7 +434,7 @@ impl JobService {
         }
     }
 
-    /// Forgets under which keys jobs were submitted that were made before this moment and are gone.
+    /// Deletes the idempotency keys of jobs that were created before `before` and no longer exist.
     pub async fn forget_submissions(&self, before: Timestamp) -> Result<(), UserError> {
         match &self.shared.submissions {
             Some(submissions) => submissions.forget(&*self.shared.store, before).await,
@@ -441,8 +443,8 @@ impl JobService {
     }
 }
 
-/// Jobs as they are recorded, for the owner of the data directory, beside whichever process leads them. `is_held` says
-/// whether there is such a process; it may ask the disk.
+/// Returns the data directory owner's read access to the stored jobs, which another process may be running. `is_held`
+/// returns whether such a process exists, and may block on the disk.
 pub fn recorded(
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
@@ -457,7 +459,7 @@ pub fn recorded(
 }
 
 impl Shared {
-    /// The jobs as this caller sees them.
+    /// Returns the caller's view of the jobs.
     fn wall(self: &Arc<Self>, caller: &Caller) -> Wall {
         Wall::new(
             caller.clone(),
@@ -467,12 +469,12 @@ impl Shared {
         )
     }
 
-    /// Waits for the turn to change a job or its ownership.
+    /// Takes the lock that serializes changes to a job and its ownership.
     async fn turn_with(&self, job_id: JobId) -> OwnedMutexGuard<()> {
         self.turns.take(&job_id.to_string()).await
     }
 
-    /// Asks the admission something that blocks on the disk.
+    /// Runs an admission query on a blocking thread, because it may access the disk.
     async fn ask_admission<T: Send + 'static>(
         &self,
         question: impl FnOnce(&dyn Admission) -> T + Send + 'static,
@@ -484,7 +486,7 @@ impl Shared {
             .map_err(|error| UserError::new(&codes::DEFECT, error))
     }
 
-    /// Takes room for a run of this job.
+    /// Takes a permit for a run of this job. A plain model call uses the separate call pool.
     fn room_of(
         self: &Arc<Self>,
         job_id: JobId,
@@ -512,8 +514,8 @@ impl Shared {
         Ok(Room::new(self, place))
     }
 
-    /// Room for one more job of a tenant. Callers of all tenants may fill the daemon; one that belongs to a tenant leaves room
-    /// to others.
+    /// Takes a permit for one more job of `tenant`. A caller with access to all tenants may use every slot; one that is
+    /// limited to a tenant must leave some for the others.
     fn room(self: &Arc<Self>, caller: &Caller, tenant: &TenantId) -> Result<Room, UserError> {
         let most = self.admission.jobs_max(tenant);
         let place = self.places.take(Pool::All, tenant, most).map_err(|full| {
@@ -542,7 +544,7 @@ impl Shared {
     }
 }
 
-/// What a job says, on one line and cut at its bound.
+/// Flattens a job's text to one line and truncates it to [`TEXT_CHARS_MAX`].
 fn shortened(text: &str) -> String {
     line::shortened(text, TEXT_CHARS_MAX)
 }

@@ -1,12 +1,12 @@
-//! Who calls: the keys of a daemon, and the users of its machine.
+//! Caller authentication by a daemon's API keys, or by local user for the socket.
 //!
-//! Keys are held in memory, so that a request costs no look at the disk, and every change is durable before it counts. A
-//! key that does not hold by what is in memory is read from the store once more: a command may have made it while the
-//! daemon was starting. That look is the same whatever is wrong with the key, so a refusal tells nothing; a mistyped key
-//! fails at its checksum before. The text of a key is neither kept nor logged. In a cluster such lookups are
-//! [shared and paced](nodes), and a revocation is acknowledged when every node has applied it or lost its lease.
+//! Keys are cached in memory, so a request needs no disk access, and every change is durable before it takes effect. A
+//! key that fails against the cache is read from the store once more, because a command may have created it while the
+//! daemon was starting. That lookup is the same whatever is wrong with the key, so a rejection reveals nothing; a
+//! mistyped key fails its checksum earlier. A key's text is neither stored nor logged. In a cluster, such lookups are
+//! [shared and rate-limited](nodes), and a revocation is acknowledged once every node has applied it or lost its lease.
 //!
-//! A key whose record is damaged does not hold, and keeps no other one from it: the choice rejected was to refuse the start.
+//! A key with a corrupt record is invalid. It does not prevent startup, so the other keys keep working.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,26 +45,26 @@ mod tokens;
 
 pub(crate) use tokens::KeysAndTokens;
 
-/// Most keys of a data directory.
+/// Maximum number of keys in a data directory.
 const KEYS_MAX: usize = 10_000;
 
-/// Most keys of one tenant, so that its admin cannot use up those of all.
+/// Maximum number of keys of one tenant, so that its admin cannot exhaust the overall limit.
 const TENANT_KEYS_MAX: usize = 500;
 
-/// The variable that names a file with the first admin's key. Containers are given their secrets so, and no person looks into their
-/// data directory.
+/// The environment variable that names a file with the first admin's key. Containers receive secrets this way, and
+/// nobody reads their data directory.
 const GIVEN_KEY_FILE: &str = "ANTHILL_ADMIN_KEY_FILE";
 
-/// Most bytes of that file.
+/// Maximum size of that file, in bytes.
 const GIVEN_KEY_BYTES_MAX: u64 = 4096;
 
-/// The time between two notes that a key was used, in milliseconds.
+/// The minimum interval between updates of a key's last-used time, in milliseconds.
 const USE_NOTED_EVERY: u64 = 60_000;
 
-/// The user to whom every file of a machine is open.
+/// The user id of root, who can read every file anyway.
 const ROOT: u32 = 0;
 
-/// What is kept of a key. Fields are only ever added at the end, with a default.
+/// The stored record of an API key. New fields must be appended and have a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     name: String,
@@ -73,12 +73,12 @@ struct Record {
     created_at: Timestamp,
     expires_at: Option<Timestamp>,
     used_at: Option<Timestamp>,
-    /// The hash of its text.
+    /// The hash of the key's text.
     hash: Digest,
-    /// Whether it has the permission `approver`.
+    /// Whether the key has the permission `approver`.
     #[serde(default)]
     approver: bool,
-    /// The class of the outcomes that it reports, if it is a checker's.
+    /// The evidence class of the outcomes that the key reports, if it belongs to a checker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     evidence: Option<EvidenceClass>,
 }
@@ -97,17 +97,17 @@ impl Record {
         self.expires_at.is_some_and(|end| end <= now)
     }
 
-    /// Whether it is that of an admin of all tenants, and holds.
+    /// Whether this is an unexpired key of an admin of all tenants.
     fn opens_all(&self, now: Timestamp) -> bool {
         self.role == Role::Admin && self.tenant.is_none() && !self.has_ended(now)
     }
 
-    /// Whether a caller may list and revoke it.
+    /// Whether a caller may list and revoke this key.
     fn is_shown_to(&self, caller: &Caller) -> bool {
         caller.tenant.is_none() || caller.tenant == self.tenant
     }
 
-    /// What is on record of a caller who makes or revokes it.
+    /// Builds the audit log entry for creating or revoking this key.
     fn entry(&self, id: &str, by: (&Caller, Timestamp), command: &str) -> AuditEntry {
         let permission = if self.approver { ", approver" } else { "" };
         let evidence = self
@@ -140,7 +140,7 @@ impl Record {
     }
 }
 
-/// The keys of a data directory, and who owns it. Clones are the same keys.
+/// The API keys of a data directory, and the identity of its owner. Clones share their state.
 #[derive(Clone)]
 pub struct Keys(Arc<Shared>);
 
@@ -150,20 +150,20 @@ struct Shared {
     /// The user whose process holds the data directory.
     owner: u32,
     known: Mutex<BTreeMap<String, Record>>,
-    /// The ids of keys that could not be read, with the versions of their rows.
+    /// The ids of unreadable keys, with the versions of their rows.
     damaged: Mutex<BTreeMap<String, u64>>,
-    /// The tenants of all keys that were ever known here.
+    /// The tenants of every key that this process has seen.
     tenants: watch::Sender<BTreeSet<TenantId>>,
-    /// Held from the look at the store to the change in memory, so that both stay the same.
+    /// Held from reading the store until memory is updated, so that the two stay consistent.
     changing: tokio::sync::Mutex<()>,
-    /// Writes down when keys were used.
+    /// The background tasks that record when keys were used.
     notes: Mutex<JoinSet<()>>,
     peers: Peers,
     checks: nodes::Checks,
 }
 
 impl Keys {
-    /// Reads the keys of a store. `owner` is the user whose process this is.
+    /// Loads the keys from a store. `owner` is the user id of this process.
     pub async fn open(
         store: Arc<dyn ControlStore>,
         clock: Arc<dyn Clock>,
@@ -185,13 +185,13 @@ impl Keys {
         Ok(Self(Arc::new(shared)))
     }
 
-    /// Returns the membership that the keys follow.
+    /// Returns the cluster membership with which the keys are synchronized.
     pub(crate) fn peers(&self) -> Peers {
         self.0.peers.clone()
     }
 
-    /// Sees to it that an admin of all tenants has a key that holds. Where there is none, it is the one in the file that the operator
-    /// has given, or a new one: then it is answered in which file that lies.
+    /// Ensures that an admin of all tenants has a valid key. If none has, imports the key in the file `given`, or else
+    /// generates one and returns the path of the file that contains it.
     pub async fn bootstrap(
         &self,
         data_dir: &Path,
@@ -229,23 +229,23 @@ impl Keys {
             return Ok(None);
         }
         let (text, id, record) = self.0.draw(request);
-        // The file comes first: a process that is killed in between makes another key at its next start.
+        // Write the file first: if the process is killed in between, its next start generates another key.
         let file = ControlDb::keep_admin_key(data_dir, &text)?;
         self.0.add(&id, record, &Caller::owner()).await?;
         Ok(Some(file))
     }
 
-    /// The ids of keys that could not be read, and do not hold.
+    /// Returns the ids of unreadable keys, which are invalid.
     pub fn damaged(&self) -> Vec<String> {
         self.0.damaged().keys().cloned().collect()
     }
 
-    /// The tenants that have keys; the receiver hears of each further one. Whose keys are gone stays among them.
+    /// Watches the set of tenants that have keys. A tenant stays in the set after its keys are removed.
     pub fn tenants(&self) -> watch::Receiver<BTreeSet<TenantId>> {
         self.0.tenants.subscribe()
     }
 
-    /// The keys as a caller may change them.
+    /// Returns a handle with which `caller` manages keys.
     pub fn control(&self, caller: &Caller) -> Arc<dyn KeyControl> {
         Arc::new(KeyDesk {
             keys: Arc::clone(&self.0),
@@ -297,14 +297,14 @@ impl Shared {
             return Ok(Some(caller));
         }
         match self.peers.cluster() {
-            // During an outage the key may well be valid, so the caller gets that error.
+            // The key may be valid, so report a database outage instead of rejecting it.
             Some(cluster) => self.catch_up(&cluster).await?,
             None => self.refresh(&parts.id).await,
         }
         Ok(self.known_holder(&parts))
     }
 
-    /// Replaces the keys in memory by the stored ones.
+    /// Replaces the cached keys with the stored ones.
     async fn reload(&self) -> Result<(), UserError> {
         let _alone = self.changing.lock().await;
         let mut stored = BTreeSet::new();
@@ -327,7 +327,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The holder of a key, by what is in memory.
+    /// Authenticates a key against the cache only.
     fn known_holder(self: &Arc<Self>, parts: &KeyParts) -> Option<Caller> {
         let now = self.clock.now();
         let mut known = self.known();
@@ -354,7 +354,7 @@ impl Shared {
         Some(caller)
     }
 
-    /// Has the time of a use written down in the background.
+    /// Records the time of a key's use in the background.
     fn note_use(self: &Arc<Self>, id: String, at: Timestamp) {
         let shared = Arc::clone(self);
         let mut notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -377,13 +377,13 @@ impl Shared {
                 version: stored.map_or(0, |row| row.version),
                 value: at.0.to_be_bytes().to_vec(),
             };
-            // After a conflict, another node has just recorded a use.
+            // A conflict means that another node has just recorded a use.
             self.store.swap(ControlSpace::KeyUses, row).await?;
         }
         Ok(())
     }
 
-    /// Reads a key from the store. So what a command has made or revoked beside this process is known here soon.
+    /// Reloads one key from the store, so that this process soon sees keys that a separate command created or revoked.
     async fn refresh(&self, id: &str) {
         let _alone = self.changing.lock().await;
         if let Err(problem) = self.refresh_alone(id).await {
@@ -404,8 +404,8 @@ impl Shared {
         self.known().values().any(|key| key.opens_all(now))
     }
 
-    /// Why the key in a file that the operator has given does not count beside those of other admins, and what helps; nothing where it
-    /// is one of theirs.
+    /// Explains why the operator's key file is ignored when an admin already exists, and what to do instead. Returns
+    /// `None` if the file contains a valid key of an admin of all tenants.
     fn why_unused(&self, file: &Path) -> Option<String> {
         let why = match given_key(file) {
             Ok(parts) => {
@@ -431,7 +431,7 @@ impl Shared {
         ))
     }
 
-    /// A new key that is nowhere yet: its text, its id and what is kept of it.
+    /// Generates a key without storing it. Returns its text, id and record.
     fn draw(&self, request: KeyRequest) -> (String, String, Record) {
         let random = [boot::random(), boot::random()];
         let (text, parts) = KeyText::make(request.role == Role::Admin, random);
@@ -439,7 +439,7 @@ impl Shared {
         (text, parts.id, record)
     }
 
-    /// What is kept of a key that is made now.
+    /// Builds the record of a key that is created now.
     fn record(&self, parts: &KeyParts, request: KeyRequest) -> Record {
         Record {
             name: request.name,
@@ -456,8 +456,8 @@ impl Shared {
         }
     }
 
-    /// Takes in a key that the operator has given, and answers whether it holds now. Each does so once: one that has ended or was
-    /// revoked does not come back with the next start, though its file is still there.
+    /// Imports the operator's key, and returns whether it was added. Each key is imported only once, so an expired or
+    /// revoked key does not return at the next start although its file still exists.
     async fn take_given(&self, parts: &KeyParts, request: &KeyRequest) -> Result<bool, UserError> {
         let space = ControlSpace::GivenKeys;
         let is_known = self.known().contains_key(&parts.id) || self.damaged().contains_key(&parts.id);
@@ -475,7 +475,7 @@ impl Shared {
         Ok(true)
     }
 
-    /// Takes in a key that a caller has made; it holds, durably, when this returns.
+    /// Adds a key that a caller has created. It is durable and valid when this returns.
     async fn add(&self, id: &str, record: Record, caller: &Caller) -> Result<(), UserError> {
         let _alone = self.changing.lock().await;
         self.make_room(record.tenant.as_ref()).await?;
@@ -495,7 +495,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes a key that is in the store into memory.
+    /// Caches a stored key.
     fn learn(&self, id: &str, mut record: Record) {
         if let Some(tenant) = &record.tenant {
             self.tenants
@@ -506,7 +506,7 @@ impl Shared {
         known.insert(id.to_owned(), record);
     }
 
-    /// Removes keys that have ended where there is room for no other one, and refuses one more of a tenant that has enough.
+    /// Checks the key limits before a key is added, and removes expired keys if the overall limit is reached.
     async fn make_room(&self, tenant: Option<&TenantId>) -> Result<(), UserError> {
         let now = self.clock.now();
         let ended: Vec<String> = {
@@ -534,7 +534,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes a key from the store, with an entry where a caller revokes it, and then from memory.
+    /// Removes a key from the store and then from the cache. `entry` is the audit log entry of a revocation.
     async fn remove(&self, id: &str, entry: Option<&AuditEntry>) -> Result<(), UserError> {
         let space = ControlSpace::Keys;
         while let Some(row) = self.store.get(space, id.to_owned()).await? {
@@ -550,7 +550,7 @@ impl Shared {
             }
         }
         self.known().remove(id);
-        // A row that stays is harmless.
+        // A leftover row is harmless.
         if let Ok(Some(row)) = self.store.get(ControlSpace::KeyUses, id.to_owned()).await {
             let _ = self
                 .store
@@ -560,7 +560,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes a key that could not be read from the store.
+    /// Removes an unreadable key from the store.
     async fn remove_damaged(&self, id: &str, version: u64, caller: &Caller) -> Result<(), UserError> {
         let entry = AuditEntry::new((caller, self.clock.now()), "key revoke", id, AuditEntry::DONE);
         let change = ControlChange::Remove(ControlSpace::Keys, id.to_owned(), version);
@@ -578,13 +578,13 @@ impl Shared {
     }
 }
 
-/// The file that the operator has given with the first admin's key.
+/// Returns the path of the operator's file with the first admin's key, if one is set.
 pub fn given_key_file() -> Option<PathBuf> {
     let file = config::environment().remove(GIVEN_KEY_FILE);
     file.filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
-/// The key in a file that only those can read who may have it.
+/// Reads an admin key from a file, which must have private permissions.
 fn given_key(file: &Path) -> Result<KeyParts, UserError> {
     read_file::demand_private(file, &codes::SPEC_VALUE)?;
     let text = read_file::text(file, GIVEN_KEY_BYTES_MAX);
@@ -608,12 +608,12 @@ fn time_of_use(row: &ControlRow) -> Option<Timestamp> {
     )))
 }
 
-/// What the holder of a key is called.
+/// Returns the caller name of a key's holder.
 fn holder_of(id: &str) -> String {
     format!("key {id}")
 }
 
-/// The keys as one caller may change them.
+/// One caller's handle for managing API keys.
 struct KeyDesk {
     keys: Arc<Shared>,
     caller: Caller,
@@ -630,7 +630,8 @@ impl KeyDesk {
         Err(UserError::new(&codes::CALLER_REFUSED, message))
     }
 
-    /// The request as it is carried out for this caller. Its role is no question: an admin has the highest one.
+    /// Validates a request and resolves its tenant. The requested role needs no check against the caller's, because
+    /// admin is the highest.
     fn checked(&self, request: KeyRequest) -> Result<KeyRequest, UserError> {
         let refused = |message: String| Err(UserError::new(&codes::REQUEST_INVALID, message));
         let letters = request.name.chars().count();
@@ -719,7 +720,7 @@ impl KeyControl for KeyDesk {
             let damaged = self.keys.damaged().get(&id).copied();
             match damaged {
                 None => self.keys.refresh_alone(&id).await?,
-                // Whose it was is not known, so it is there for callers of all tenants alone.
+                // The key's tenant is unknown, so only a caller with access to all tenants may remove it.
                 Some(version) if self.caller.tenant.is_none() => {
                     info!(key_id = id, by = self.caller.name, "removed a damaged API key");
                     return self.keys.remove_damaged(&id, version, &self.caller).await;
@@ -749,8 +750,8 @@ impl KeyControl for KeyDesk {
     }
 }
 
-/// The keys of a data directory for its owner, where no daemon has them. Refused beside one that does not answer: it would
-/// go on with the keys that it knows.
+/// Opens a data directory's keys for its owner while no daemon runs. Fails if a daemon is present but unresponsive,
+/// because it would keep using its cached keys.
 pub async fn offline(config: &Config) -> Result<Arc<dyn KeyControl>, UserError> {
     let dir = &config.data.dir;
     if let Ok(socket) = boot::socket_of(dir) {
@@ -773,7 +774,7 @@ pub async fn offline(config: &Config) -> Result<Arc<dyn KeyControl>, UserError> 
     Ok(keys.control(&Caller::owner()))
 }
 
-/// Returns the tenants that have keys in a data directory. It only reads, so it works beside a daemon.
+/// Returns the tenants that have keys in a data directory. It only reads, so it works while a daemon runs.
 pub async fn tenants_in(dir: &Path) -> Result<BTreeSet<TenantId>, UserError> {
     let keys = Keys::open(
         Arc::new(boot::open_control(dir)?),

@@ -1,11 +1,13 @@
-//! What a colony has learned, for one caller at a time.
+//! The knowledge service: per-caller reads of and changes to the knowledge base.
 //!
-//! A caller of one tenant is answered from a copy of the base without the facts that the tenant may not read: nothing else
-//! is there to slip into a row, a figure or a count. The way rejected was to filter each answer, where one forgotten field
-//! shows another team's words. A caller who sees all tenants reads everything, as the tenant for which it acts.
+//! A caller that is limited to one tenant is served from a copy of the base without the facts that its tenant may not
+//! read, so nothing else can leak into a row, a statistic or a count. Responses are not filtered individually, because
+//! one forgotten field would expose another team's text. A caller with access to all tenants reads everything, as the
+//! tenant for which it acts.
 //!
-//! The copy comes from the running actor and shares its signals and indexes. Without an actor, or if it has failed, the facts are
-//! read from the store. Reports take time that grows with the facts, so only a few run at once, on the blocking pool.
+//! The copy comes from the running knowledge actor and shares its signals and indexes. If there is no actor, or it has
+//! failed, the facts are read from the store. A report's cost grows with the number of facts, so only a few run at
+//! once, on the blocking pool.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,53 +42,51 @@ mod reflection;
 
 pub use reflection::Reflection;
 
-/// Looks that are taken at once; the others wait. Each holds all facts in memory.
+/// Maximum number of concurrent reports; further ones wait. Each holds all facts in memory.
 const LOOKS: usize = 2;
 
-/// What the service stands on.
+/// The dependencies of a [`KnowledgeService`].
 pub struct KnowledgeServiceArguments {
-    /// Where facts and receipts are kept; also one that was opened for reading alone.
+    /// The store of facts and receipts, which may be read-only.
     pub store: Arc<dyn KnowledgeStore>,
     /// The running actor; `None` in a process that only reads.
     pub live: Option<KnowledgeHandle>,
-    /// Where jobs are kept, to say what a revocation has reached; `None` where none was run yet.
+    /// The job store, for reporting a revocation's impact; `None` if no job has run yet.
     pub jobs: Option<Arc<dyn Store>>,
-    /// What is known from the start.
+    /// The built-in signals.
     pub builtins: Arc<[Builtin]>,
-    /// The numbers of the layer.
+    /// The tuning parameters of the knowledge base.
     pub params: Params,
     /// Groups that this node's tenants have joined.
     pub groups: BTreeSet<u32>,
-    /// The most that a learned guard may do to a tool call.
+    /// The strictest action that a learned guard may take on a tool call.
     pub guards: GuardMode,
-    /// Whose prices are told.
+    /// The model providers, which supply prices.
     pub models: Arc<dyn Models>,
-    /// The program's own bundle, whose roles say with what a run would be made.
+    /// The built-in bundle, whose roles a query assumes for a run.
     pub usual: Arc<Roles>,
     /// The bundles that tenants have pushed or declared; `None` without a daemon.
     pub bundles: Option<super::bundles::PushedBundles>,
-    /// The other nodes, to say what a revocation has reached there; `None` for a node alone.
+    /// The other nodes, for reporting a revocation's impact there; `None` on a standalone node.
     pub fleet: Option<Arc<dyn FleetQuestions>>,
-    /// Where it is put on record who changes something; `None` for a service that only reads.
+    /// The store of the audit log; `None` for a read-only service.
     pub control: Option<Arc<dyn ControlStore>>,
-    /// The jobs that write lessons; `None` without a daemon or a model for them.
+    /// The service that runs lesson-writing jobs; `None` without a daemon or a model for them.
     pub reflection: Option<Arc<Reflection>>,
-    /// Its clocks.
     pub clock: Arc<dyn Clock>,
 }
 
-/// The knowledge of a colony for its callers. Clones are the same service.
+/// The service through which callers read and change the knowledge base. Clones share their state.
 #[derive(Clone)]
 pub struct KnowledgeService(Arc<Shared>);
 
-/// What the views of all callers have in common.
+/// The state that all callers of a [`KnowledgeService`] share.
 struct Shared {
     arguments: KnowledgeServiceArguments,
     looks: Arc<Semaphore>,
 }
 
 impl KnowledgeService {
-    /// A service over what is kept.
     pub fn new(arguments: KnowledgeServiceArguments) -> Self {
         Self(Arc::new(Shared {
             arguments,
@@ -94,12 +94,12 @@ impl KnowledgeService {
         }))
     }
 
-    /// What was learned, as far as a caller may see it, to look at.
+    /// Returns read access to the knowledge that `caller` may see.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn KnowledgeReads> {
         Arc::new(Reads::new(caller, Arc::clone(&self.0)))
     }
 
-    /// The same knowledge, to add to and to take back, by the actor behind this handle.
+    /// Returns a handle with which `caller` adds and revokes knowledge, through the actor at `handle`.
     pub fn control(&self, handle: KnowledgeHandle, caller: &Caller) -> Arc<dyn KnowledgeControl> {
         Arc::new(Control::new(caller.clone(), handle, Arc::clone(&self.0)))
     }
@@ -116,7 +116,8 @@ impl KnowledgeService {
             .await
     }
 
-    /// Adds the lessons that jobs write, and consolidates those of these tenants, for as long as it is polled.
+    /// Adds the lessons that reflection jobs write, and periodically consolidates the lessons of `tenants`. Runs for as
+    /// long as it is polled.
     pub(crate) async fn keep_reflecting(self, tenants: watch::Receiver<BTreeSet<TenantId>>) {
         let Some(reflection) = &self.0.arguments.reflection else {
             return std::future::pending().await;
@@ -142,15 +143,15 @@ impl KnowledgeService {
     }
 }
 
-/// The knowledge at one moment.
+/// A copy of the knowledge base at one moment.
 struct Look {
     report: KnowledgeReport,
-    /// The moment, in milliseconds since 1970.
+    /// The time of the copy, in milliseconds since the Unix epoch.
     now: u64,
 }
 
 impl Shared {
-    /// Has something read from what there is for a tenant now, or from everything. A query names its scope.
+    /// Runs `read` on a copy of the knowledge base, restricted to `tenant` if one is given. A query passes its `scope`.
     async fn look<T: Send + 'static>(
         self: &Arc<Self>,
         tenant: Option<TenantId>,
@@ -160,7 +161,7 @@ impl Shared {
         let shared = Arc::clone(self);
         let room = Arc::clone(&self.looks).acquire_owned().await;
         let looking = tokio::task::spawn_blocking(move || {
-            // It is held until the look has ended, also where the caller does not wait for that.
+            // Hold the permit until the read ends, even if the caller stops waiting.
             let _room = room;
             let mut look = Handle::current().block_on(shared.open(tenant.as_ref(), scope))?;
             read(&mut look)

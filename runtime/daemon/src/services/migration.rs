@@ -1,7 +1,8 @@
-//! Moves the data of a stopped daemon into an empty database.
+//! Migration of a stopped daemon's data into an empty database.
 //!
-//! The directory is marked before anything is copied, and the database accepts nodes only after everything is verified, so open jobs
-//! can never run in both. Both carry the id of the move. Every import is idempotent, so a move resumes by running again.
+//! The directory is marked before anything is copied, and the database accepts nodes only after everything is verified,
+//! so open jobs can never run in both. Both record the migration's id. Every import is idempotent, so an interrupted
+//! migration is resumed by running it again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,18 +28,17 @@ use super::{files, fleet};
 use crate::boot;
 use crate::config::Config;
 
-/// The number of journals that are copied at once.
+/// Number of journals that are copied concurrently.
 const JOURNALS_AT_ONCE: usize = 4;
 
-/// The prefixes of the directory's note, which the id of the move follows.
+/// The prefixes of the directory's marker, each followed by the migration's id.
 const MOVING: &str = "moving ";
 const MOVED: &str = "moved ";
 
-/// The verified result of a move.
+/// The verified counts of a migration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Summary {
-    /// Jobs.
     pub jobs: u64,
     /// Jobs that have not ended.
     pub open_jobs: u64,
@@ -46,22 +46,22 @@ pub struct Summary {
     pub frames: u64,
     /// Blobs that the frames reference.
     pub blobs: u64,
-    /// Keys, holds and other control rows.
+    /// API keys, holds and other control rows.
     pub control_rows: u64,
     /// Entries of the audit log.
     pub audit_entries: u64,
-    /// The hash over the ends of the audit log's chains, which is the same as in the directory.
+    /// The hash over the heads of the audit log's chains, which equals the directory's.
     pub audit_head: Option<Digest>,
     /// Uploads and bundles.
     pub files: u64,
-    /// Facts of the knowledge.
+    /// Facts in the knowledge store.
     pub facts: u64,
-    /// Whether an earlier run had finished the move.
+    /// Whether an earlier run had already finished the migration.
     #[serde(skip_deserializing)]
     pub was_finished: bool,
 }
 
-/// The next step of a move.
+/// The next step of a migration.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Start,
@@ -69,7 +69,7 @@ enum Step {
     Report { origin: String, summary: String },
 }
 
-/// Moves the configured data directory, and reports its progress in words.
+/// Migrates the configured data directory, and passes progress messages to `progress`.
 pub async fn migrate(
     config: &Config,
     url: &DatabaseUrl,
@@ -80,7 +80,7 @@ pub async fn migrate(
     drop(SqliteStore::open_read_only(dir)?);
     boot::check_formats(config)?;
     let database = Database::connect(url).await?;
-    // Opening upgrades an older directory, so a move that is refused must be refused before.
+    // Check first: opening upgrades an older directory, which a rejected migration must not do.
     next_step(dir, &database).await?;
     let source = SqliteStore::open(dir, Arc::clone(&clock), StoreOptions::default())?;
     let _knowledge = boot::open_knowledge(config)?;
@@ -139,7 +139,7 @@ fn decide(note: &str, target: Target) -> Result<Step, &'static str> {
     }
 }
 
-/// A move between a locked directory and a database.
+/// A migration from a locked directory to a database.
 struct Move<'a> {
     config: &'a Config,
     source: &'a SqliteStore,
@@ -162,7 +162,7 @@ impl Move<'_> {
         }
         NodeDirectory::mark(dir, &format!("{MOVING}{origin}"))?;
         migration::start(database, origin).await?;
-        // A node or another move may have come first.
+        // Check again, because a node or another migration may have got there first.
         next_step(dir, database).await?;
 
         let open_jobs = self.copy_journals().await?;
@@ -177,7 +177,7 @@ impl Move<'_> {
 
         (self.progress)("verifying the database".to_owned());
         let copy = self.target.verify(None).await?;
-        // Jobs are not compared: the directory also counts those that got a lease but no frame.
+        // Job counts are not compared, because the directory also counts jobs that got a lease but no frame.
         let counts = |report: &AuditReport| (report.frames, report.events);
         let difference = first_flaw(&copy).or_else(|| {
             (counts(&copy) != counts(&journals)).then(|| "the numbers of frames or events".to_owned())
@@ -227,7 +227,7 @@ impl Move<'_> {
         else {
             return Ok(false);
         };
-        // No daemon resumes the job of a command by itself, but one pauses it if its process has died.
+        // No daemon resumes a CLI command's job automatically, but one pauses it if its process has died.
         if job.submitter.is_some() || job.status == JobStatus::Running {
             migration::make_due(&self.database, &job).await?;
         }

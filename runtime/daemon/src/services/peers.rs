@@ -1,4 +1,4 @@
-//! The current membership, for the services that outlive an incarnation.
+//! The current cluster membership, for services that outlive an incarnation of the node.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -7,7 +7,7 @@ use anthill_contracts::ports::store::StoreError;
 
 use super::cluster::Cluster;
 
-/// The membership of the latest incarnation; none on a single daemon. Clones share it.
+/// The cluster membership of the latest incarnation; empty on a single daemon. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Peers(Arc<Mutex<Option<Cluster>>>);
 
@@ -27,7 +27,8 @@ impl Peers {
         self.cluster().map(|cluster| cluster.node_id())
     }
 
-    /// Whether a node is another one and live. This asks the store, because the last poll misses a node that has just joined.
+    /// Whether `node_id` is another live node. This queries the store, because the last poll would miss a node that has
+    /// just joined.
     pub(crate) async fn has(&self, node_id: NodeId) -> Result<bool, StoreError> {
         match self.cluster().filter(|cluster| cluster.node_id() != node_id) {
             Some(cluster) => Ok(cluster.coordinator().cards().await?.contains_key(&node_id)),

@@ -1,8 +1,10 @@
-//! The paths of this machine that the server hides from a caller, and the names that it shows instead.
+//! Path redaction: the local paths that the server hides from a caller, and the names that replace them.
 //!
-//! Entries for other tenants are left out. A caller could otherwise find them by guessing a path and seeing it replaced.
+//! Entries for other tenants are not replaced. Otherwise a caller could discover them by guessing a path and seeing it
+//! replaced.
 //!
-//! A node of a cluster shows jobs that other nodes have run. So each node stores its paths, and hides those of all, including departed ones.
+//! A cluster node shows jobs that other nodes have run. So each node stores its paths, and hides the paths of all
+//! nodes, including departed ones.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -22,7 +24,7 @@ use crate::config::{Config, LiveConfig, ServeConfig};
 use crate::services::cluster::Cluster;
 use crate::services::rows;
 
-/// The directories below the data directory that jobs refer to, with their names.
+/// The subdirectories of the data directory that jobs refer to, with their replacement names.
 const IN_DATA: [(&str, &str); 5] = [
     ("cache/uploads/*/*", "upload/b3:*"),
     ("cache/bundles/*/*", "[bundle]"),
@@ -31,35 +33,35 @@ const IN_DATA: [(&str, &str); 5] = [
     ("programs/*", "[program]"),
 ];
 
-/// The prefix of the settings rows that hold paths. The rest of a name is the hash of the row.
+/// The name prefix of the settings rows that hold paths. The rest of the name is the hash of the row's value.
 const ROWS: &str = "paths/";
 
 /// The number of paths in one row.
 const ENTRIES_PER_ROW: usize = 50;
 
-/// The time between two checks for a reloaded configuration.
+/// The interval between checks for a reloaded configuration.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The private paths of a daemon, and of the other nodes of its cluster. Clones are the same.
+/// The private paths of a daemon and of the other nodes of its cluster. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct PrivatePaths {
-    /// Those that do not change while the daemon runs.
+    /// The paths that do not change while the daemon runs.
     fixed: Arc<[Entry]>,
     of_cluster: Arc<Mutex<BTreeSet<Entry>>>,
 }
 
-/// A private path as it is stored.
+/// The stored form of a private path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Entry {
     path: String,
     name: String,
     is_common: bool,
-    /// The tenants that may use it; `None` for all.
+    /// The tenants that may use the path; `None` for all.
     tenants: Option<BTreeSet<TenantId>>,
 }
 
 impl PrivatePaths {
-    /// Collects the paths of a daemon with this configuration, which was read from this file. Blocks on the disk.
+    /// Collects a daemon's paths from `config`, which was read from `file`. Blocks on the disk.
     pub(crate) fn new(config: &Config, file: Option<&Path>) -> Self {
         let mut paths = Vec::new();
         let scripts = config.models.scripts.values().map(PathBuf::as_path);
@@ -114,7 +116,7 @@ impl PrivatePaths {
         self.fixed.iter().cloned().chain(listed).collect()
     }
 
-    /// Hides the paths that the nodes of a cluster store, now and later.
+    /// Subscribes to the paths that the cluster's nodes store, so that they are hidden too.
     pub(crate) fn follow(&self, cluster: &Cluster, control: Arc<dyn ControlStore>) {
         let paths = self.clone();
         cluster.on_change(&[ControlSpace::Settings], move || {
@@ -124,7 +126,8 @@ impl PrivatePaths {
         });
     }
 
-    /// Stores this node's paths in the control rows of its cluster, if it has one, and again after each reload.
+    /// Stores this node's paths in its cluster's control rows, at startup and after each reload. Does nothing outside a
+    /// cluster.
     pub(crate) async fn publish(self, control: Option<Arc<dyn ControlStore>>, live: LiveConfig) {
         let Some(control) = control else { return };
         let mut stored = None;
@@ -178,14 +181,14 @@ fn private(path: &Path, name: &str) -> Entry {
     }
 }
 
-/// Returns a directory's absolute path with and without symbolic links.
+/// Returns a directory's absolute path, both with and without symbolic links resolved.
 fn spellings(directory: &Path) -> BTreeSet<PathBuf> {
     let directory = Path::new(".").join(directory);
     let absolute = std::path::absolute(&directory).map(|path| path.components().collect());
     absolute.into_iter().chain(directory.canonicalize()).collect()
 }
 
-/// Whether a directory is one such as `/data`, which any document may mention.
+/// Whether a directory is directly below the root, like `/data`, which any document may mention.
 fn is_top_level(directory: &Path) -> bool {
     directory.parent() == Some(Path::new("/"))
 }

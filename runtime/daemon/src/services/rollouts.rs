@@ -1,8 +1,8 @@
-//! Rollouts of bundles: which version a new job gets, and what follows when one ends.
+//! Bundle rollouts: choosing the version of each new job, and handling its outcome.
 //!
-//! Each bundle has one control row, which any node changes by compare-and-swap, so there is no leader to lose. Nodes assign jobs
-//! from a copy in memory, which follows the store like that of the holds. Each node withdraws its own share of what a rolled-back
-//! version taught.
+//! Each bundle has one control row, which any node changes by compare-and-swap, so no leader is needed. Nodes assign
+//! jobs using an in-memory copy that is synchronized with the store, as for holds. Each node withdraws its own share of
+//! the lessons from a rolled-back version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -42,12 +42,12 @@ mod stages;
 
 /// Maximum number of attempts to change a row that other nodes are changing too.
 const ATTEMPTS_MAX: usize = 64;
-/// The wait before a withdrawal that failed is tried again.
+/// The delay before a failed withdrawal is retried.
 const RETRY_WAIT: Duration = Duration::from_secs(5);
 
 type Ended = (JobId, Trial, Tally, Option<u64>);
 
-/// The dependencies of the service.
+/// The dependencies of [`Rollouts`].
 pub(crate) struct RolloutParts {
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) store: Arc<dyn Store>,
@@ -61,19 +61,19 @@ pub(crate) struct RolloutParts {
 /// The rollouts of a daemon or its cluster.
 pub(crate) struct Rollouts {
     parts: RolloutParts,
-    /// The rows with their versions.
+    /// The cached rows, with their versions.
     records: Mutex<BTreeMap<Subject, (u64, Arc<Record>)>>,
-    /// Held by the one task of this node that changes a row.
+    /// Serializes this node's changes to rows.
     changing: tokio::sync::Mutex<()>,
-    /// Ends of jobs that wait to be counted. Those that gather during one write share the next.
+    /// Job outcomes that are waiting to be counted. Outcomes that arrive during a write are batched into the next one.
     ends: Mutex<BTreeMap<Subject, Vec<Ended>>>,
     changed: Notify,
 }
 
-/// The version that a new job runs on.
+/// The bundle version that a new job runs on.
 #[derive(Default)]
 pub(super) struct Placement {
-    /// Replaces the job's bundle.
+    /// If set, replaces the job's bundle.
     bundle: Option<String>,
     pub(super) provenance: Provenance,
 }
@@ -88,7 +88,7 @@ impl Placement {
 }
 
 impl Rollouts {
-    /// Reads the rows, and follows them from now on.
+    /// Loads the rows, and subscribes to their changes.
     pub(crate) async fn open(parts: RolloutParts) -> Result<Arc<Self>, UserError> {
         let rollouts = Arc::new(Self {
             parts,
@@ -109,12 +109,12 @@ impl Rollouts {
         Ok(rollouts)
     }
 
-    /// Does this node's part in rollouts, for as long as it runs.
+    /// Runs this node's background work for rollouts. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(self.keep_withdrawing(), self.keep_advancing());
     }
 
-    /// Withdraws what rolled-back versions have taught this node.
+    /// Withdraws the lessons that this node learned from rolled-back versions. Never returns.
     async fn keep_withdrawing(&self) {
         let mut done = BTreeSet::new();
         loop {
@@ -142,7 +142,7 @@ impl Rollouts {
         }
     }
 
-    /// Returns the bundle that a name means for a tenant, or for a caller of all tenants.
+    /// Resolves a bundle name for a tenant, or for a caller with access to all tenants.
     fn subject(&self, tenant: &TenantId, name: &str, sees_all: bool) -> Subject {
         let is_listed = self
             .parts
@@ -174,7 +174,7 @@ impl Rollouts {
             .unwrap_or_default()
     }
 
-    /// Returns the stable version for a new job, and the candidate if the job is to run on that.
+    /// Returns the stable version for a new job, and also the candidate if the job is assigned to it.
     pub(super) async fn place(
         &self,
         job_id: JobId,
@@ -215,7 +215,7 @@ impl Rollouts {
         else {
             return Ok((stable, None));
         };
-        // All turns of a conversation get the same draw.
+        // All turns of a conversation are assigned to the same version.
         let drawn = spec.conversation.as_ref().and_then(|context| {
             Digest::of(context.key.as_bytes())
                 .as_bytes()
@@ -232,7 +232,7 @@ impl Rollouts {
         Ok((stable, Some(candidate)))
     }
 
-    /// Whether this node has a candidate for a tenant.
+    /// Whether the candidate is available to a tenant on this node.
     fn offers(&self, subject: &Subject, candidate: &str, tenant: &TenantId) -> bool {
         subject.tenant.is_some()
             || self
@@ -244,7 +244,8 @@ impl Rollouts {
                 .is_some_and(|entry| entry.is_for(tenant))
     }
 
-    /// Promotes a pushed candidate that has passed every stage, and ends a rollout whose versions have changed under it.
+    /// Promotes a pushed candidate that has passed every stage, and ends a rollout whose bundle's versions have changed
+    /// meanwhile.
     async fn reconcile(&self, subject: &Subject) -> Result<Arc<Record>, UserError> {
         let record = self.record(subject);
         let Some((tenant, course)) = subject.tenant.as_ref().zip(record.active()) else {
@@ -288,7 +289,7 @@ impl Rollouts {
         .await
     }
 
-    /// Changes a row durably, with an audit entry if a caller asked for it or a rollout ends.
+    /// Changes a row durably. Writes an audit log entry if a caller requested the change or a rollout ends.
     async fn change(
         &self,
         subject: &Subject,
@@ -361,7 +362,7 @@ impl Rollouts {
         ))
     }
 
-    /// Returns a row with its version. A damaged one counts as empty, so that it can be replaced.
+    /// Returns a row with its version. A corrupt one counts as empty, so that it can be replaced.
     async fn load(&self, name: &str) -> Result<(u64, Record), StoreError> {
         match rows::load(&*self.parts.control, ControlSpace::Rollouts, name).await {
             Err(StoreError::Corrupt { .. }) => {
@@ -396,7 +397,7 @@ impl Rollouts {
         Ok(())
     }
 
-    /// Keeps a row unless a newer one is known, and returns it.
+    /// Caches a row unless a newer one is cached, and returns it.
     fn remember(&self, subject: Subject, version: u64, record: Record) -> Arc<Record> {
         let mut records = lock(&self.records);
         let record = Arc::new(record);

@@ -1,4 +1,4 @@
-//! Reads a whole space of control rows, and keeps values in rows as JSON.
+//! Helpers for control rows: reading a whole space, and storing values as JSON.
 
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::store::StoreError;
@@ -6,10 +6,10 @@ use anthill_contracts::stored;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Rows that are read at once.
+/// Number of rows in one read.
 const PAGE_ROWS: usize = 1000;
 
-/// Returns all rows of a space, by name.
+/// Returns all rows of a space, sorted by name.
 pub(super) async fn all(
     control: &dyn ControlStore,
     space: ControlSpace,
@@ -17,7 +17,7 @@ pub(super) async fn all(
     with_prefix(control, space, "").await
 }
 
-/// Returns the rows whose names continue a prefix, by name.
+/// Returns the rows whose names extend `prefix`, sorted by name.
 pub(super) async fn with_prefix(
     control: &dyn ControlStore,
     space: ControlSpace,
@@ -26,7 +26,7 @@ pub(super) async fn with_prefix(
     in_pages(control, space, prefix, PAGE_ROWS).await
 }
 
-/// The same with another size of pages, because the last page reads beyond the prefix.
+/// Like [`with_prefix`], but with a custom page size, which matters because the last page reads beyond the prefix.
 pub(super) async fn in_pages(
     control: &dyn ControlStore,
     space: ControlSpace,
@@ -62,7 +62,7 @@ pub(super) async fn load<T: DeserializeOwned>(
     Ok((row.version, Some(value)))
 }
 
-/// Writes a row that still has this version, and returns whether it had.
+/// Writes a row if it still has this version, and returns whether it did.
 pub(super) async fn save(
     control: &dyn ControlStore,
     space: ControlSpace,

@@ -1,4 +1,5 @@
-//! The settings that should be equal on all nodes of a cluster. Each node publishes their hashes, and reports differences.
+//! Drift detection for settings that should be equal on all nodes of a cluster. Each node publishes their hashes and
+//! reports differences.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,17 +17,17 @@ use super::cluster::Cluster;
 use crate::config::Config;
 use crate::metrics::SETTINGS_DIFFERING;
 
-/// Hashes by configuration key.
+/// Hashes of settings, by configuration key.
 pub(crate) type Hashes = BTreeMap<String, Digest>;
 
-/// How often the cached cards are compared.
+/// The interval between comparisons of the cached node cards.
 const COMPARE_EVERY: Duration = Duration::from_millis(250);
 
-/// Returns the hashes of the limits and prices. Limits that depend on the size of a machine are left out.
+/// Returns the hashes of the limits and prices. Limits that depend on a machine's size are omitted.
 pub(crate) fn hashes(config: &Config, imported: Option<&PriceTable>) -> Hashes {
     let serve = &config.serve;
     let models = &config.models;
-    // The day of an import does not matter.
+    // Ignore the date of an import.
     let tables = [Some(PriceTable::built_in()), imported].map(|table| json!(table)["models"].take());
     let values: [(&str, Value); 9] = [
         ("serve.budget", json!(serve.budget)),
@@ -46,7 +47,7 @@ pub(crate) fn hashes(config: &Config, imported: Option<&PriceTable>) -> Hashes {
     hashed.into()
 }
 
-/// Returns the keys whose values are not the same on all nodes. A node that does not publish a key has no say in it.
+/// Returns the keys whose values differ between nodes. A node that does not publish a key is ignored for that key.
 pub fn differing(cards: &BTreeMap<NodeId, NodeCard>) -> Vec<String> {
     let mut values: BTreeMap<&String, Vec<&Digest>> = BTreeMap::new();
     for (key, hash) in cards.values().flat_map(|card| &card.settings) {
@@ -80,7 +81,7 @@ pub fn warning(cards: &BTreeMap<NodeId, NodeCard>) -> Option<String> {
     })
 }
 
-/// Keeps this node's hashes in its card, and reports differences in the log and the gauge.
+/// Publishes this node's hashes in its card, and reports differences in the log and a gauge. Never returns.
 pub(crate) async fn watch(cluster: Cluster, own: watch::Receiver<Hashes>) {
     let mut reported = None;
     loop {

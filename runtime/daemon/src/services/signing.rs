@@ -1,4 +1,4 @@
-//! Signatures of webhooks: Standard Webhooks in both directions, and GitHub's form for incoming ones.
+//! Webhook signatures: the Standard Webhooks scheme in both directions, and GitHub's scheme for incoming webhooks.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::config::SignatureForm;
 /// Maximum difference between a message's timestamp and the clock, in seconds.
 const TOLERANCE_SECONDS: u64 = 300;
 
-/// The secrets of one endpoint.
+/// The signing secrets of one endpoint.
 pub(super) struct Secrets(Vec<Key>);
 
 impl Secrets {
@@ -58,7 +58,7 @@ impl Secrets {
             |content: &[u8], tag: &[u8]| self.0.iter().any(|key| hmac::verify(key, content, tag).is_ok());
         match form {
             SignatureForm::Standard => {
-                // Svix sends the same form under its own names.
+                // Svix uses the same scheme with its own header names.
                 let prefix = if headers.contains_key("webhook-signature") {
                     "webhook"
                 } else {
@@ -68,7 +68,7 @@ impl Secrets {
                 let seconds = header(&format!("{prefix}-timestamp"))?;
                 let is_fresh = seconds.parse::<u64>().ok()?.abs_diff(now.0 / 1000) <= TOLERANCE_SECONDS;
                 let content = signed_content(id, seconds, body);
-                // Each one costs a pass over the body.
+                // Limit the number of signatures, because each costs a pass over the body.
                 let signatures = header(&format!("{prefix}-signature"))?
                     .split(' ')
                     .filter_map(|one| one.strip_prefix("v1,"))

@@ -1,7 +1,7 @@
-//! Tenants as operators see them: what each does now, has spent, and may spend.
+//! The tenant service: each tenant's current activity, spending and limits, for operators.
 //!
-//! Nothing is kept here. Jobs, turns and accounts know their tenants, and a row is what they say at the moment. What all of them do
-//! is told by a [census].
+//! It has no state of its own. Each row is assembled on request from the job service, the slot scheduler and the
+//! budgets. [`census`] exports the same information for all tenants as metrics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,25 +25,24 @@ use activity::Activity;
 mod activity;
 mod census;
 
-/// The tenants of a node for its callers, over what knows them. Clones are the same service.
+/// The service that reports on a node's tenants. Clones share their state.
 #[derive(Clone)]
 pub struct TenantService {
-    /// Their jobs.
     pub jobs: JobService,
-    /// Whose turn it is.
+    /// The scheduler of agent slots.
     pub turns: Arc<Turns>,
-    /// What they have spent.
+    /// The tenants' budgets and spending.
     pub accounts: Arc<Accounts>,
-    /// What their jobs take on the disk.
+    /// The disk usage of the tenants' jobs.
     pub disk: Arc<Disk>,
-    /// With how much less than usual their work goes on.
+    /// The current degradation level of each tenant.
     pub levels: Arc<Levels>,
-    /// The other nodes.
     pub cluster: Cluster,
 }
 
 impl TenantService {
-    /// Tells as metrics, for as long as the node is at work, what all tenants do; those with `keys` are known before their first job.
+    /// Exports the activity of all tenants as metrics, for as long as it is polled. The tenants in `keys`, which have
+    /// API keys, appear even before their first job.
     pub async fn watch(self, keys: watch::Receiver<BTreeSet<TenantId>>, clock: Arc<dyn Clock>) {
         if self.cluster.is_shared() {
             activity::serve(&self.cluster, self.jobs.clone(), Arc::clone(&self.turns));
@@ -51,7 +50,7 @@ impl TenantService {
         census::keep(self, keys, clock).await;
     }
 
-    /// The tenants that there are for a caller.
+    /// Returns read access to the tenants that `caller` may see.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn TenantReads> {
         Arc::new(Reads {
             service: self.clone(),

@@ -1,12 +1,12 @@
-//! Traces: a collector is told of jobs, tasks and steps, as their journals grow.
+//! Trace export: sends the spans of jobs, tasks and steps to a collector as their journals grow.
 //!
-//! Spans are made of the journal when they are about to be sent, so the journal is their queue: in memory there is no more than
-//! one batch of them, and as many new frames as the store keeps so that they need not be read again. A collector that is away holds
-//! up no job, and hears what happened meanwhile when it is back. What was sent is remembered as a moment; a daemon that was killed
-//! tells the last seconds before it twice, with the same ids.
+//! Spans are built from the journal just before they are sent, so the journal is their queue. Memory holds at most one
+//! batch of spans, plus the new frames that the store buffers to avoid reading them again. An unavailable collector
+//! delays no job, and receives the missed spans when it recovers. The export cursor is a timestamp, so after a daemon
+//! is killed, its last few seconds are sent again with the same ids.
 //!
-//! The way rejected was the exporter of OpenTelemetry's SDK: it measures spans as things happen, and drops what its queue cannot
-//! hold.
+//! The exporter of the OpenTelemetry SDK is not used, because it measures spans as they happen and drops them when its
+//! queue is full.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
@@ -39,38 +39,39 @@ mod collector;
 mod content;
 mod spans;
 
-/// Spans of one request, and of one with their content.
+/// Maximum number of spans in one request, without and with content.
 const BATCH_SPANS: usize = 512;
 const BATCH_SPANS_WITH_CONTENT: usize = 32;
 
-/// Frames that are read at once.
+/// Number of frames in one read.
 const FRAMES_AT_ONCE: usize = 64;
 
-/// For how long spans gather, so that a busy job takes few requests.
+/// The time for which spans are batched, so that a busy job causes few requests.
 const GATHERING: Duration = Duration::from_secs(1);
 
-/// How long an append may take. What was appended so long before everything was sent is known to be sent.
+/// The assumed maximum duration of an append. After a complete export, every frame older than this is known to be sent.
 const APPEND_TIME: Duration = Duration::from_secs(5);
 
-/// How often it is written down up to when everything was sent.
+/// The interval at which the cursor is saved.
 const NOTE_EVERY: Duration = Duration::from_secs(10);
 
-/// How far back a process looks for what was not sent before it began: traces may have been off for long.
+/// The maximum age of the unsent spans that a starting process exports, since tracing may have been off for a long
+/// time.
 const LOOKS_BACK: Duration = Duration::from_hours(24);
 
-/// First wait after a collector was away; each further one is twice as long.
+/// The first retry delay for an unavailable collector. It doubles with each retry.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
-/// Longest wait for a collector that is away.
+/// The maximum retry delay.
 const LONGEST_WAIT: Duration = Duration::from_mins(1);
 
-/// How long a process that ends waits for the last spans to be taken. The next one sends the rest.
+/// The time for which an exiting process waits for its last spans to be accepted. The next process sends the rest.
 const LAST_SPANS: Duration = Duration::from_secs(3);
 
-/// The name of the row with the moment up to which everything was sent.
+/// The name of the row with the cursor: the time up to which everything was sent.
 const ROW: &str = "sent";
 
-/// What tells the collector. Clones are the same; with the last one it ends.
+/// A handle to the trace export task. Dropping the last clone stops the task.
 #[derive(Clone)]
 pub struct Traces {
     task: Arc<Mutex<JoinSet<()>>>,
@@ -80,8 +81,8 @@ pub struct Traces {
 }
 
 impl Traces {
-    /// Begins to follow the journals of a store, before any job is worked on there; nothing where the configuration names no
-    /// collector. The cursor is stored in `control`, by default in the data directory.
+    /// Starts exporting a store's journals. Must be called before any job runs on that store. Returns `None` if no
+    /// collector is configured. The cursor is stored in `control`, by default in the data directory.
     pub fn start(
         config: &Config,
         store: Arc<dyn Engine>,
@@ -131,7 +132,7 @@ impl Traces {
         }))
     }
 
-    /// Sends what is left, for a store to which nothing is appended any more, and ends.
+    /// Sends the remaining spans and stops. Call it once nothing more is appended to the store.
     pub async fn end(&self) {
         self.ending.send_replace(true);
         let mut task = mem::take(&mut *self.task.lock().unwrap_or_else(PoisonError::into_inner));
@@ -141,46 +142,47 @@ impl Traces {
     }
 }
 
-/// Why it goes no further: the process ends, or its store does.
+/// The error with which the export stops, because the process or its store is shutting down.
 struct Ended;
 
-/// A job whose journal is followed.
+/// The export state of one job's journal.
 struct Followed {
     spans: JobSpans,
     next_seq: u64,
-    /// What ended before this moment was sent by an earlier process, or before the job was let go of.
+    /// Spans that ended before this time were sent by an earlier process, or before the job was evicted.
     sent_until: Timestamp,
-    /// When its last frame was appended.
+    /// The time of the job's last frame.
     grown_at: Timestamp,
 }
 
 impl Followed {
-    /// Whether it may go on soon, once everything before this moment is sent. Any other one is read anew if it goes on.
+    /// Whether to retain the job once everything before `sent_until` is sent, because it may continue soon. An evicted
+    /// job is read again if it resumes.
     fn is_needed(&self, sent_until: Timestamp) -> bool {
         !self.spans.is_at_rest() || self.grown_at >= sent_until
     }
 }
 
-/// Follows the journals.
+/// The task that turns new frames into spans and sends them.
 struct Exporter {
     collector: Collector,
     store: Arc<dyn Engine>,
     control: Arc<dyn ControlStore>,
-    /// The name of its cursor. Each node of a cluster has its own.
+    /// The name of the cursor's row. Each node of a cluster has its own.
     row: String,
     clock: Arc<dyn Clock>,
     content: bool,
     resource: Resource,
     sampler: Sampler,
-    /// Whether the last batch was refused, which is logged once.
+    /// Whether the last batch was rejected, which is logged only once.
     is_refused: bool,
     ending: watch::Receiver<bool>,
-    /// Jobs that are worked on, and those that have come to rest just now.
+    /// The jobs that are running or have only just stopped.
     jobs: HashMap<JobId, Followed>,
     batch: Vec<Span>,
-    /// Everything that was appended before this moment is sent.
+    /// Everything that was appended before this time has been sent.
     sent_until: Timestamp,
-    /// When that was last written down.
+    /// The time at which the cursor was last saved.
     noted_at: Duration,
 }
 
@@ -192,7 +194,7 @@ impl Exporter {
         }
         let mut is_quiet = false;
         while let Ok(is_last) = self.wait(is_quiet).await {
-            // Of a store that is about to be closed, nothing is on its way.
+            // No append is in flight on a store that is about to close.
             let on_its_way = if is_last { Duration::ZERO } else { APPEND_TIME };
             let sent_until = before(self.clock.now(), on_its_way);
             let grown = self.store.grown();
@@ -211,8 +213,8 @@ impl Exporter {
         }
     }
 
-    /// Finds out up to when everything was sent, and has the store note what has grown since. Where that is not known, it begins
-    /// with this process.
+    /// Loads the cursor, and asks the store to track the journals that have grown since. Without a stored cursor, the
+    /// export starts at this process's start.
     async fn find_place(&mut self) -> Result<(), StoreError> {
         let started = self.sent_until;
         let row = self.control.get(ControlSpace::Traces, self.row.clone()).await;
@@ -225,7 +227,7 @@ impl Exporter {
         self.store.follow(self.sent_until).await
     }
 
-    /// Waits until journals have grown, or until it is time to end, which is answered.
+    /// Waits until a journal grows or shutdown is requested. Returns `true` for a shutdown.
     async fn wait(&mut self, is_quiet: bool) -> Result<bool, Ended> {
         let store = Arc::clone(&self.store);
         let ending = &mut self.ending;
@@ -233,7 +235,8 @@ impl Exporter {
             if is_quiet {
                 store.grows().await;
             } else {
-                // Once nothing has happened for a while, that is written down, and not again before something does.
+                // Time out once after a quiet period, so that the cursor is saved. It is not saved again until
+                // something happens.
                 let _ = timeout(NOTE_EVERY, store.grows()).await;
             }
             sleep(GATHERING).await;
@@ -244,11 +247,11 @@ impl Exporter {
         }
     }
 
-    /// Sends what these jobs have done, after which everything before this moment is sent.
+    /// Sends the new spans of these jobs, after which everything before `sent_until` has been sent.
     async fn tell(&mut self, grown: Grown, sent_until: Timestamp) -> Result<(), Ended> {
         for (job_id, frames) in grown {
             let followed = self.follow(job_id, frames).await?;
-            // A hundred thousand may have ended while the collector was away.
+            // Evict immediately: a hundred thousand jobs may have ended while the collector was unavailable.
             if let Some(job) = followed.filter(|job| job.is_needed(sent_until)) {
                 self.jobs.insert(job_id, job);
             }
@@ -258,8 +261,8 @@ impl Exporter {
         Ok(())
     }
 
-    /// Takes in what was appended to a journal: these frames, or what the store has where some before them are missing. Nothing
-    /// where that cannot be read.
+    /// Processes a journal's new `frames`, reading from the store instead if earlier ones are missing. Returns `None`
+    /// if the job should no longer be tracked, for example because it is unreadable.
     async fn follow(&mut self, job_id: JobId, frames: Vec<NewFrame>) -> Result<Option<Followed>, Ended> {
         let begin = || Followed {
             spans: JobSpans::new(job_id, self.content),
@@ -270,7 +273,7 @@ impl Exporter {
         let mut job = self.jobs.remove(&job_id).unwrap_or_else(begin);
         if frames.first().is_some_and(|first| first.seq <= job.next_seq) {
             for frame in frames {
-                // The first ones may have come with those that were read.
+                // The first frames may already have been read from the store.
                 if frame.seq == job.next_seq {
                     self.take(&mut job, &frame).await?;
                 }
@@ -278,13 +281,14 @@ impl Exporter {
         } else if !self.read(job_id, &mut job).await? {
             return Ok(None);
         }
-        // What follows is new, whatever the clock says.
+        // All later frames are new, regardless of their timestamps.
         job.sent_until = Timestamp::default();
         // A job that was removed has no frames.
         Ok((job.next_seq > 1).then_some(job))
     }
 
-    /// Takes in what the store has of a journal; `false` where it cannot be read, or another node has continued it.
+    /// Processes a journal's remaining frames from the store. Returns `false` if it is unreadable, or another node has
+    /// continued it.
     async fn read(&mut self, job_id: JobId, job: &mut Followed) -> Result<bool, Ended> {
         let mut is_own = true;
         loop {
@@ -296,7 +300,7 @@ impl Exporter {
             let (frames, foreign) = match reading.await {
                 Ok(read) => read,
                 Err(error) => {
-                    // It was removed, or its journal is damaged, which others tell.
+                    // The job was removed, or its journal is corrupt, which is reported elsewhere.
                     debug!(%job_id, %error, "cannot export the traces of a job");
                     return Ok(false);
                 }
@@ -319,7 +323,7 @@ impl Exporter {
         }
     }
 
-    /// Takes in the next frame of a job, and sends its spans when there are enough for a request.
+    /// Processes a job's next frame, and sends the batch whenever it is full.
     async fn take(&mut self, job: &mut Followed, frame: &NewFrame) -> Result<(), Ended> {
         job.next_seq = frame.seq + 1;
         job.grown_at = frame.at;
@@ -350,7 +354,7 @@ impl Exporter {
         }
     }
 
-    /// Sends what has gathered, again and again while the collector is away.
+    /// Sends the current batch, retrying while the collector is unavailable.
     async fn send(&mut self) -> Result<(), Ended> {
         let spans = mem::take(&mut self.batch);
         if spans.is_empty() {
@@ -403,7 +407,7 @@ impl Exporter {
         }
     }
 
-    /// Writes down up to when everything was sent. Where that fails, the next process sends more of it again.
+    /// Saves the cursor. If that fails, the next process sends more duplicates.
     async fn note(&mut self) {
         self.noted_at = self.clock.mono();
         let noting = async {
@@ -444,7 +448,7 @@ fn resource(options: &ExportOptions) -> Resource {
     }
 }
 
-/// A request with these spans.
+/// Builds an export request with these spans.
 fn request(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceRequest {
     let version = env!("CARGO_PKG_VERSION");
     let spans = ScopeSpans {
@@ -466,7 +470,7 @@ fn request(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceRequest {
     }
 }
 
-/// The moment that lies so far back.
+/// Subtracts `time` from `at`, saturating at zero.
 fn before(at: Timestamp, time: Duration) -> Timestamp {
     let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Timestamp(at.0.saturating_sub(time))

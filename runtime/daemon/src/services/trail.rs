@@ -1,5 +1,6 @@
-//! Changes that callers ask for, on record before they begin: jobs and the knowledge lie elsewhere than the record, and go on when
-//! their caller is gone. A refusal is an entry of its own. To change the first one instead was rejected: entries are only added.
+//! Audit logging of the changes that callers request. A change is recorded before it starts, because jobs and knowledge
+//! are stored apart from the log, and continue after their caller disconnects. A rejection gets a second entry, because
+//! the log is append-only.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
@@ -9,23 +10,23 @@ use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::operations::AuditEntry;
 use tracing::warn;
 
-/// A change that is on record as asked for; nothing where a service keeps no record.
+/// A change that the audit log records as requested; empty if the service has no audit log.
 #[derive(Default)]
 pub(super) struct Asked(Option<(Arc<dyn ControlStore>, AuditEntry)>);
 
 impl Asked {
-    /// Puts it on record.
+    /// Appends the request's entry to the audit log.
     pub(super) async fn record(control: Arc<dyn ControlStore>, entry: AuditEntry) -> Result<Self, UserError> {
         control.record(entry.clone(), None).await?;
         Ok(Self(Some((control, entry))))
     }
 
-    /// Returns no record, for a change that is logged elsewhere or not at all.
+    /// Returns an empty value, for a change that is logged elsewhere or not at all.
     pub(super) fn none() -> Ready<Result<Self, UserError>> {
         ready(Ok(Self::default()))
     }
 
-    /// Answers what has come of it, with another entry for a refusal.
+    /// Passes the change's outcome through, appending a second entry if it is an error.
     pub(super) async fn settled<T>(self, outcome: Result<T, UserError>) -> Result<T, UserError> {
         let problem = match outcome {
             Ok(done) => return Ok(done),

@@ -1,4 +1,4 @@
-//! Triggers: schedules and incoming webhooks that start the jobs of the operator's files.
+//! Triggers: schedules and incoming webhooks that start jobs from the operator's job files.
 
 mod incoming;
 mod job;

@@ -1,4 +1,5 @@
-//! What keeps a daemon in order, as one caller may ask for it: its health, its configuration, and what need not be kept.
+//! The maintenance service: a daemon's health, configuration reloads, garbage collection, erasure and the audit log,
+//! for one caller.
 
 use std::sync::Arc;
 
@@ -29,43 +30,39 @@ use crate::services::health::Vitals;
 use crate::services::keys::{Keys, KeysAndTokens};
 use crate::services::trail::Asked;
 
-/// The parts that do the work. Clones are the same.
+/// The components that maintenance requests are delegated to. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct UpkeepService {
     /// The source of warnings about triggers and webhooks.
     pub(crate) inspector: Arc<super::inspection::Inspector>,
     /// The current `[serve]` settings.
     pub(crate) serve: LiveConfig,
-    /// How the process is.
+    /// The health of the process.
     pub(crate) vitals: Vitals,
-    /// The jobs that run.
     pub(crate) jobs: JobService,
-    /// Reads the configuration anew.
     pub(crate) reloader: Arc<Reloader>,
-    /// Removes what need not be kept.
+    /// The garbage collector.
     pub(crate) collector: Arc<Collector>,
-    /// Where it stands who has changed what.
+    /// The store of the audit log.
     pub(crate) control: Arc<dyn AuditedControl>,
-    /// What callers over TLS are shown.
+    /// The daemon's TLS certificate.
     pub(crate) certificate: Option<DaemonCertificate>,
-    /// The keys of callers.
+    /// The API keys.
     pub(crate) keys: Keys,
-    /// Bundles that callers push.
     pub(crate) bundles: PushedBundles,
-    /// By which callers are known.
+    /// Authenticates callers.
     pub(crate) identities: KeysAndTokens,
-    /// What is spent.
+    /// The budgets and their spending.
     pub(crate) accounts: Arc<Accounts>,
-    /// The models that agents ask.
+    /// The model providers.
     pub(crate) models: Arc<Registry>,
     /// The cluster's database, if there is one.
     pub(crate) database: Option<Database>,
-    /// The node's membership.
     pub(crate) cluster: Cluster,
 }
 
 impl UpkeepService {
-    /// The same for a caller.
+    /// Returns a caller's handle for maintenance.
     pub(crate) fn of(&self, caller: &Caller) -> Arc<dyn Upkeep> {
         Arc::new(CallersUpkeep {
             service: self.clone(),
@@ -73,11 +70,11 @@ impl UpkeepService {
         })
     }
 
-    /// What an operator has to see to, with its remedy. The daemon goes on without it.
+    /// Returns the non-fatal problems that need an operator's attention, each with its remedy.
     async fn warnings(&self) -> Vec<String> {
         let mut database = Vec::new();
         if let Some(handle) = &self.database {
-            // An outage is a hindrance, and the other warnings would wait for its end.
+            // An outage is reported by the readiness probe, and the other warnings would block until it ends.
             let Ok(state) = handle.state().await else {
                 return Vec::new();
             };
@@ -90,7 +87,7 @@ impl UpkeepService {
             }
         }
         let automation = self.inspector.warnings().await;
-        // Where it cannot be read, that is told of the journal.
+        // A read failure is ignored here, because it is reported as a problem of the journal.
         let spent = self.accounts.common_statement().await.ok();
         let budget = spent.and_then(|spent| {
             let amounts = [&spent.hour, &spent.today, &spent.month];
@@ -144,7 +141,7 @@ struct CallersUpkeep {
 }
 
 impl CallersUpkeep {
-    /// Refuses callers of one tenant what concerns all.
+    /// Rejects a caller that is limited to one tenant.
     fn demand_all_tenants(&self) -> Result<(), UserError> {
         if self.caller.tenant.is_none() {
             return Ok(());
@@ -162,7 +159,7 @@ impl Upkeep for CallersUpkeep {
         Box::pin(async move {
             let mut health = self.service.vitals.health();
             if let Some(tenant) = &self.caller.tenant {
-                // How busy the others are is not for this one to know.
+                // Do not reveal the load of other tenants.
                 let running = self.service.jobs.running();
                 health.jobs = running.get(tenant).map_or(0, |jobs| *jobs as u64);
             } else {

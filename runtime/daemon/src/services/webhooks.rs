@@ -1,4 +1,5 @@
-//! Outgoing webhooks: one scan of the journals and a sender for each endpoint, on the single daemon or the cluster's leader.
+//! Outgoing webhooks: one shared scan of the journals, and a sender per endpoint. They run on a single daemon or the
+//! cluster's leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +20,7 @@ mod sender;
 
 pub(crate) use sender::Webhooks;
 
-/// How often the configuration and the leadership are checked.
+/// The interval between checks of the configuration and the leadership.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
 impl Webhooks {
@@ -54,8 +55,8 @@ impl Webhooks {
         }
     }
 
-    /// Removes the rows of endpoints that a reload has dropped, or that no daemon has served for as long as a message is retried.
-    /// A start with another configuration must not lose messages.
+    /// Removes the rows of endpoints that a reload has dropped, or that no daemon has served for the whole retry
+    /// period. Other rows stay, so that starting with a different configuration loses no messages.
     async fn forget(
         &self,
         previous: &BTreeMap<String, WebhookConfig>,
@@ -73,7 +74,7 @@ impl Webhooks {
             .filter(is_stale)
             .map(|row| &row.name)
             .collect();
-        // The cursor comes first in the list, and is removed last.
+        // The cursor's row sorts first, so it is removed last.
         for row in rows.iter().rev() {
             let name = row.name.split('/').next().unwrap_or_default().to_owned();
             if !endpoints.contains_key(&name) && (previous.contains_key(&name) || stale.contains(&&name)) {

@@ -1,7 +1,7 @@
 //! The metrics that have a `peer` label.
 //!
-//! The process's recorder cannot remove a series, and pods come and go under new names. So these series are recorded again for
-//! every scrape, from the peers of the moment.
+//! The process's recorder cannot remove a series, and pods come and go under new names. So these series are rebuilt
+//! from the current peers for every scrape.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use anthill_contracts::labels::OTHER;
 use metrics_exporter_prometheus::PrometheusBuilder;
 
-/// The number of peers that have their own label.
+/// Maximum number of peers that have their own label.
 const LABELS_MAX: usize = 64;
 
 static PEERS: Mutex<Vec<Peer>> = Mutex::new(Vec::new());
@@ -17,7 +17,7 @@ static PEERS: Mutex<Vec<Peer>> = Mutex::new(Vec::new());
 /// The measurements of another node.
 pub(crate) struct Peer {
     pub(crate) name: String,
-    /// The number of its facts that this node lacks.
+    /// The number of the peer's facts that this node lacks.
     pub(crate) missing_facts: u64,
     pub(crate) round_trip: Duration,
 }
@@ -27,7 +27,7 @@ pub(crate) fn set(peers: Vec<Peer>) {
     *PEERS.lock().unwrap_or_else(PoisonError::into_inner) = peers;
 }
 
-/// Returns their series in Prometheus's text format.
+/// Renders the peers' series in Prometheus's text format.
 pub(super) fn page() -> String {
     render(&PEERS.lock().unwrap_or_else(PoisonError::into_inner))
 }
@@ -50,7 +50,7 @@ fn render(peers: &[Peer]) -> String {
             anthill_fleet::metrics::peer_round_trip(label.into(), peer.round_trip);
         }
     });
-    // Describing also starts other metrics at zero.
+    // Describing the metrics also registers others at zero, so filter those out.
     let page = recorder.handle().render();
     let families = page.split_inclusive("\n\n");
     families.filter(|family| family.contains("{peer=")).collect()

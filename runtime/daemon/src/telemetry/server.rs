@@ -1,15 +1,16 @@
-//! `GET /metrics` for Prometheus, `/healthz` and `/readyz` for those who watch over the process, and nothing else.
+//! The HTTP server for `GET /metrics` (Prometheus), `/healthz` and `/readyz`. It serves nothing else.
 //!
-//! It has a thread and a runtime of its own, so it answers as well while the main loop stands still, and can say so. The
-//! exporter's own listener was tried: it does not tell which port it got, and a slow client keeps its connection for ever.
-//! Here at most [`CONNECTIONS_MAX`] connections live, each for one request and a bounded time, and they end with the server.
+//! It has its own thread and runtime, so it can still respond, and report the stall, while the main loop is blocked.
+//! The exporter's built-in listener is not used, because it does not report which port it bound, and a slow client
+//! keeps its connection forever. Here at most [`CONNECTIONS_MAX`] connections are open, each for one request and a
+//! limited time, and they end with the server.
 //!
-//! From here the service manager hears that the process lives, so that it ends one whose main loop stands still. Where none
-//! watches, that is logged, and the process stays as it is for a person to look into.
+//! This thread also sends the service manager's watchdog heartbeat, so that a process with a stalled main loop is
+//! killed. Without a watchdog, the stall is logged and the process is left for a person to inspect.
 //!
-//! It asks for no key, because only this machine reaches it: others are told the metrics where callers with a key are answered. A
-//! page from elsewhere in a browser of this machine reaches it too when it has its own name lead here, so a request must name this
-//! machine as its programs do.
+//! It requires no API key, because only this machine can reach it; remote callers get the metrics from the
+//! authenticated API. A foreign web page in a local browser could reach it through DNS rebinding, so a request's host
+//! must be an IP address or `localhost`.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -41,16 +42,17 @@ use crate::manager::Manager;
 use crate::metrics::{self, CPU_SECONDS};
 use crate::services::health::Vitals;
 
-/// Most connections at once; for a further one the oldest is closed, so that idle ones keep no probe out.
+/// Maximum number of concurrent connections. A further one closes the oldest, so that idle connections cannot lock out
+/// a probe.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Longest life of a connection. It has one request, so silent clients leave soon room for others.
+/// The maximum lifetime of a connection, which serves one request, so that silent clients are soon dropped.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How often measured times are sorted into their buckets while no client asks.
+/// The interval at which recorded samples are drained into histogram buckets between scrapes.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// The running server; ends when it is dropped.
+/// The running metrics and health server, which stops when dropped.
 #[derive(Debug)]
 pub struct MetricsServer {
     address: SocketAddr,
@@ -60,17 +62,17 @@ pub struct MetricsServer {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What there is to tell.
+/// The data that the server reports.
 #[derive(Clone)]
 struct Told {
     metrics: PrometheusHandle,
     vitals: Vitals,
-    /// Whether it is for this machine alone.
+    /// Whether the server listens on a loopback address.
     is_local: bool,
 }
 
 impl MetricsServer {
-    /// Binds the address, and serves what the handle renders and how the process is.
+    /// Binds the address, and serves the handle's metrics and the process's health.
     pub fn start(address: SocketAddr, metrics: PrometheusHandle, vitals: Vitals) -> Result<Self, UserError> {
         let refused = |error: io::Error| {
             UserError::new(
@@ -94,7 +96,7 @@ impl MetricsServer {
         };
         let run = move || match opened(listener) {
             Ok((runtime, listener)) => {
-                // It is waited for.
+                // This cannot fail, because `start` is waiting for it.
                 let _ = tell.send(Ok(()));
                 runtime.block_on(async {
                     tokio::select! {
@@ -123,12 +125,12 @@ impl MetricsServer {
         })
     }
 
-    /// Where metrics and health are served; the port that was got where 0 was asked for.
+    /// Returns the bound address, with the actual port if port 0 was requested.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The same metrics for callers elsewhere, who are asked for a key there.
+    /// Returns a renderer of the same metrics for the authenticated API.
     pub(crate) fn page(&self, vitals: Vitals) -> MetricsPage {
         let metrics = self.metrics.clone();
         Arc::new(move || page(&metrics, &vitals))
@@ -139,13 +141,13 @@ impl Drop for MetricsServer {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // It ends behind the answer that it is writing. Had it panicked, the log would say so.
+            // The thread ends after the response that it is writing. A panic would already have been logged.
             let _ = thread.join();
         }
     }
 }
 
-/// A runtime for this thread, and the listener within it.
+/// Creates this thread's runtime, and registers the listener with it.
 fn opened(listener: net::TcpListener) -> io::Result<(Runtime, TcpListener)> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = {
@@ -171,12 +173,12 @@ async fn serve(listener: TcpListener, told: Told) {
                         oldest.abort();
                     }
                     open.push_back(connections.spawn(answer(stream, told.clone())));
-                    // What has come is answered, and what was closed gives its descriptor back.
+                    // Yield, so that pending requests are served and closed connections free their descriptors.
                     tokio::task::yield_now().await;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a metrics or health connection");
-                    // Out of file descriptors, for example: the next try would fail as fast.
+                    // For example, the process is out of file descriptors, and an immediate retry would fail too.
                     time::sleep(Duration::from_millis(100)).await;
                 }
             },
@@ -189,8 +191,8 @@ async fn serve(listener: TcpListener, told: Told) {
     }
 }
 
-/// Tells the service manager that the process lives, as long as its main loop turns. Answers whether that stands still, which is logged
-/// where it did not before.
+/// Sends the watchdog heartbeat unless the main loop is stalled. Returns whether it is, and logs a stall when it
+/// starts.
 fn look(vitals: &Vitals, manager: &Manager, stood_still: bool) -> bool {
     let stall = vitals.stall();
     match &stall {
@@ -244,10 +246,11 @@ fn respond(request: &Request<Incoming>, told: &Told) -> Response<Full<Bytes>> {
     response
 }
 
-/// The metrics as they are now.
+/// Renders the current metrics.
 fn page(metrics: &PrometheusHandle, vitals: &Vitals) -> String {
     metrics::measure(&vitals.hindrances(), vitals.loop_age());
-    // The exporter has whole counters alone. Those with fractions are recorded as gauges, and are told as what they are.
+    // The exporter supports only integer counters. Fractional ones are recorded as gauges, and relabelled as counters
+    // here.
     let recorded = metrics.render() + &super::peers::page();
     [SPENT_DOLLARS, CPU_SECONDS].iter().fold(recorded, |page, name| {
         page.replacen(
@@ -258,15 +261,15 @@ fn page(metrics: &PrometheusHandle, vitals: &Vitals) -> String {
     })
 }
 
-/// Whether a request names this machine by an address or as `localhost`, with or without a port. Another name may be any
-/// server's.
+/// Whether a `Host` header is an IP address or `localhost`, with or without a port. Any other name could belong to
+/// another server.
 fn is_this_machine(host: &HeaderValue) -> bool {
     let host = host.to_str().unwrap_or_default();
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     address.is_ok() || host.parse::<SocketAddr>().is_ok() || host.split(':').next() == Some("localhost")
 }
 
-/// One line for each thing that is wrong; the word where nothing is.
+/// Builds a probe's response: one line per problem in `wrong`, or the text `well` if there are none.
 fn verdict(wrong: &[String], well: &str) -> (StatusCode, String) {
     if wrong.is_empty() {
         return (StatusCode::OK, format!("{well}\n"));

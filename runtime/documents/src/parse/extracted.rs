@@ -1,4 +1,5 @@
-//! The text of a PDF, Office or mail file, in the form that `anthill_contracts::ports::extractor::Extracted` describes.
+//! Parser for text extracted from PDF, Office and mail files, in the form that
+//! `anthill_contracts::ports::extractor::Extracted` describes.
 
 use super::table::{self, Row, RowKind};
 use super::{Page, lines};
@@ -37,7 +38,7 @@ pub(super) fn parse(text: &str, mut block: Option<Block>, page: &mut Page) -> Op
     block
 }
 
-/// Reads a row, or the part of it from `column` on.
+/// Parses a row, or the rest of one, starting at `column`.
 fn row(start: usize, line: &str, column: usize, kind: RowKind, page: &mut Page) -> Block {
     let cells = line.strip_prefix('|').filter(|_| column == 0).unwrap_or(line);
     let mut at = start + line.len() - cells.len();

@@ -1,7 +1,7 @@
-//! Values with names, of data and settings, as passages.
+//! Turns the named values of data and settings files into passages.
 //!
-//! A value of several words is what a person wrote for people: a passage under its name. Short values say nothing
-//! without their names, so those of one record stand together, each with its name before it.
+//! A value of several words is prose, and becomes a passage with its name as the heading. Short values are meaningless
+//! without their names, so a record's short values share a passage, each prefixed with its name.
 
 use std::sync::Arc;
 
@@ -11,22 +11,22 @@ use super::Page;
 use super::lines::{Lines, Style};
 use crate::render::Range;
 
-/// A value with this many words is read by itself.
+/// Minimum number of words for a value to become its own passage.
 const PROSE_WORDS: usize = 4;
 
-/// Base64 from this length on is no text: pictures and files in letters. Signed links and tokens are shorter.
+/// Base64 of at least this length is binary data, such as an image or file. Signed URLs and tokens are shorter.
 const BLOB_CHARS: usize = 4000;
 
-/// The same for a piece of Base64 that is alone in its chunk.
+/// The corresponding minimum length for a Base64 fragment that is alone in its chunk.
 const PIECE_CHARS: usize = 256;
 
-/// Most characters of a name that is kept.
+/// A name that is used as a heading is truncated to this length.
 const NAME_CHARS_MAX: usize = 80;
 
-/// Characters with their places.
+/// Characters with their source ranges.
 pub(super) type Letters = Vec<(char, Range)>;
 
-/// Text that stands at `start` as characters with their places.
+/// Pairs each character of `text`, which starts at offset `start`, with its source range.
 pub(super) fn letters(text: &str, start: usize) -> Letters {
     text.char_indices()
         .map(|(at, letter)| (letter, (start + at, start + at + letter.len_utf8())))
@@ -37,19 +37,19 @@ fn text_of(letters: &[(char, Range)]) -> String {
     letters.iter().map(|(letter, _)| *letter).collect()
 }
 
-/// Writes values to a page.
+/// Writes named values as passages.
 #[derive(Default)]
 pub(super) struct Fields {
     name: Option<Letters>,
 }
 
 impl Fields {
-    /// The name of the value that comes next.
+    /// Sets the name of the next value.
     pub(super) fn name(&mut self, name: Letters) {
         self.name = Some(name);
     }
 
-    /// Writes a name that has got no value, or whose values have names of their own.
+    /// Writes a pending name that has no value, or whose nested values have their own names.
     pub(super) fn end_name(&mut self, page: &mut Page) {
         let Some(name) = self.name.take() else {
             return;
@@ -63,12 +63,12 @@ impl Fields {
         }
     }
 
-    /// Takes the name away for a text that has it for a heading.
+    /// Discards the pending name, for text that uses it as a heading.
     pub(super) fn forget_name(&mut self) {
         self.name = None;
     }
 
-    /// The name as a heading.
+    /// Returns the pending name as a heading.
     pub(super) fn heading(&self) -> Option<Arc<str>> {
         let name = self.name.as_ref()?;
         let text: String = name
@@ -80,7 +80,7 @@ impl Fields {
         text.contains(char::is_alphanumeric).then(|| Arc::from(text))
     }
 
-    /// A value of any length.
+    /// Writes a value as prose, as a short field, or as a placeholder if it is encoded data.
     pub(super) fn value(&mut self, value: &[(char, Range)], page: &mut Page) {
         page.work += value.len() as u64;
         let text = text_of(value);
@@ -93,7 +93,7 @@ impl Fields {
         }
     }
 
-    /// A value of several words: a passage of its own.
+    /// Writes a value as its own passage.
     pub(super) fn prose(&mut self, value: &[(char, Range)], page: &mut Page) {
         page.end_block();
         let heading = self.heading();
@@ -151,7 +151,7 @@ pub(super) fn is_blob(text: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"+/=-_\\".contains(&byte))
 }
 
-/// Returns the note that stands for encoded data at `start`.
+/// Returns the placeholder for encoded data at `start`.
 pub(super) fn omission(data: &str, start: usize) -> Letters {
     format!("[{} characters omitted]", data.len())
         .chars()
@@ -159,7 +159,8 @@ pub(super) fn omission(data: &str, start: usize) -> Letters {
         .collect()
 }
 
-/// Whether a passage is that note, at most with a name, or the middle of encoded data that spans several small chunks.
+/// Whether a passage is only a placeholder for encoded data, possibly with a name, or a fragment of encoded data that
+/// spans several small chunks.
 pub(crate) fn is_only_data(passage: &str, is_json: bool) -> bool {
     let start = passage
         .strip_suffix(" characters omitted]")
@@ -172,7 +173,7 @@ pub(crate) fn is_only_data(passage: &str, is_json: bool) -> bool {
     is_piece || start.is_some_and(|(name, _)| !name.trim_end().contains(char::is_whitespace))
 }
 
-/// The character that an escape stands for, as JSON, YAML and TOML write it, and how many bytes the escape has.
+/// Decodes a JSON, YAML or TOML escape sequence. Returns the character and the sequence's length in bytes.
 pub(super) fn unescaped(escape: &str) -> Option<(char, usize)> {
     let kind = escape.chars().nth(1)?;
     let plain = match kind {
@@ -193,7 +194,7 @@ fn unicode(escape: &str, digits: usize) -> Option<(char, usize)> {
     if let Some(letter) = char::from_u32(first) {
         return Some((letter, 2 + digits));
     }
-    // Two halves of a character that UTF-16 takes apart.
+    // A UTF-16 surrogate pair.
     let second = escape
         .get(6..)
         .filter(|rest| rest.starts_with("\\u"))

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use super::fields::is_prose;
 
-/// The number of rows that decide.
+/// Number of leading rows that header detection uses.
 pub(crate) const SAMPLE_ROWS: usize = 100;
 
-/// Returns the positions of the one or two rows that may be the header. The rows have text, and their cells are trimmed.
+/// Returns the indices of the one or two rows that may be the header. Expects non-empty rows with trimmed cells.
 pub(crate) fn find(rows: &[Vec<String>]) -> Range<usize> {
     let first = first_wide(rows);
     let upper = (first.saturating_sub(1)..=first).find(
@@ -16,14 +16,14 @@ pub(crate) fn find(rows: &[Vec<String>]) -> Range<usize> {
     upper.map_or(first..first + 1, |upper| upper..upper + 2)
 }
 
-/// Returns the number of cells up to the last one with text.
+/// Returns the number of cells up to and including the last non-empty one.
 fn extent(row: &[String]) -> usize {
     row.iter()
         .rposition(|cell| !cell.is_empty())
         .map_or(0, |last| last + 1)
 }
 
-/// Returns the first row of the table itself. Comments and rows that are much narrower than the others are titles.
+/// Returns the index of the first row of the table itself. Comments and much narrower rows before it are titles.
 fn first_wide(rows: &[Vec<String>]) -> usize {
     let is_comment = |row: &[String]| row[0].starts_with("# ");
     let mut extents: Vec<usize> = rows
@@ -32,7 +32,7 @@ fn first_wide(rows: &[Vec<String>]) -> usize {
         .filter(|extent| *extent > 1)
         .collect();
     extents.sort_unstable();
-    // A few rows with a delimiter in them do not give a single column a second one.
+    // A few rows that contain a delimiter do not turn a one-column table into a wider one.
     let width = extents
         .get(extents.len() / 2)
         .filter(|_| extents.len() * 4 >= rows.len())
@@ -43,13 +43,14 @@ fn first_wide(rows: &[Vec<String>]) -> usize {
             && (filled * 2 > width || filled + 1 >= width)
             && (!is_comment(row) || row.len() == width)
     });
-    // A header may lack a column that the rows have, such as their names.
+    // A header may lack one of the columns, such as that of the row names.
     let is_short_header =
         wide == Some(1) && extent(&rows[0]) > 2 && extent(&rows[0]) + 1 == width && !is_comment(&rows[0]);
     wide.filter(|_| !is_short_header).unwrap_or(0)
 }
 
-/// Whether a row names groups of the columns that the next one names: a cell spans two names, and the names are unlike the data.
+/// Whether the row `groups` labels groups of the columns in `names`: one of its cells spans two names, and the names
+/// differ in kind from the data.
 fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
     let is_value = |cell: &String| is_number(cell) || is_free_text(cell);
     let pairs = || groups.iter().zip(names);
@@ -61,11 +62,11 @@ fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
                 && (above[1].is_empty() || above[0] == above[1])
                 && !below.contains(&String::new())
         });
-    // A title has no further cell after its gap, and stands above a complete header.
+    // A title has no cell after its gap, and the header below it is complete.
     let is_title = span.is_some_and(|span| extent(groups) == span + 1)
         && !groups[0].is_empty()
         && pairs().all(|(group, name)| group.is_empty() || !name.is_empty() && group != name);
-    // A column without a group has its name above, and a group has a gap there.
+    // An ungrouped column has its name in the upper row, while a group leaves gaps in that row.
     let is_staggered = pairs().any(|(group, name)| group.is_empty() && !name.is_empty())
         && pairs().zip(data).any(|((group, name), cell)| {
             !group.is_empty() && (name.is_empty() || name == group) && !cell.is_empty()
@@ -76,7 +77,7 @@ fn has_groups(groups: &[String], names: &[String], data: &[String]) -> bool {
         && !pairs().any(|(group, name)| is_number(group) || is_value(name))
 }
 
-/// Whether a row has a word above a number or an address, which a row of data hardly has.
+/// Whether `names` has a label above a number or an address in `data`, which is rare between two data rows.
 pub(crate) fn names_numbers(names: &[String], data: &[String]) -> bool {
     names.iter().zip(data).any(|(name, cell)| {
         !name.is_empty()
@@ -112,7 +113,7 @@ fn is_free_text(cell: &str) -> bool {
     is_address || (cell.ends_with(['.', '\u{3002}']) && is_prose(cell))
 }
 
-/// Whether two cells are numbers of one kind. Years and dates often label columns of amounts.
+/// Whether two cells are numbers of the same kind. Years and dates often label columns of amounts.
 fn is_alike(upper: &str, lower: &str) -> bool {
     is_number(lower) && (!is_date(upper) || is_date(lower))
 }

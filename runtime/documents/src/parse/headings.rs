@@ -1,11 +1,11 @@
-//! The headings that enclose a position in a document.
+//! Tracks the headings that enclose a position in a document.
 
 use std::sync::Arc;
 
 /// Level of a document's title, which encloses all of its headings.
 pub(super) const TITLE_LEVEL: usize = 0;
 
-/// Deepest level that is distinguished.
+/// Deeper levels are treated as this one.
 const LEVEL_MAX: usize = 6;
 
 /// The open headings, outermost first.
@@ -36,14 +36,15 @@ impl Headings {
         self.titles = self.titles[..self.levels.len()].into();
     }
 
-    /// Opens a heading, which closes those of its level and deeper.
+    /// Opens a heading, after closing any at the same or a deeper level.
     pub(super) fn open(&mut self, level: usize, title: Arc<str>) {
         self.close(level);
         self.levels.push(level.min(LEVEL_MAX));
         self.titles = self.titles.iter().cloned().chain([title]).collect();
     }
 
-    /// Returns the level of an underlined title. As in reStructuredText, the order of first use decides.
+    /// Returns the level of an underlined title. As in reStructuredText, levels follow the order in which styles first
+    /// appear.
     pub(super) fn level_of(&mut self, underline: Underline) -> usize {
         if !self.underlines.contains(&underline) {
             self.underlines.push(underline);

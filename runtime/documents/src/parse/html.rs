@@ -1,9 +1,9 @@
-//! HTML and XML: what people see in a browser becomes passages; programs, styles, menus and the head are left out.
+//! HTML and XML parser. Text that a browser shows becomes passages. Scripts, styles, menus and the head are omitted.
 //!
-//! Tokens tell where tags, comments and text stand, a tree tells what a browser makes of them: tags that are never
-//! closed or closed in the wrong order hide nothing. Text between `<pre>` keeps its lines. What is left out as
-//! decoration (menus, controls, `<noscript>`, what `hidden` or `display:none` hides) is read where a page says little
-//! else. XML knows no such names: all of its text is read.
+//! The tokenizer provides the offsets of tags, comments and text, and a tree provides the structure that a browser
+//! would build, so unclosed or misnested tags hide nothing. Text in `<pre>` preserves its lines. Decoration (menus,
+//! controls, `<noscript>`, and anything hidden by `hidden` or `display:none`) is read only if the page has little other
+//! text. In XML, no element hides its text.
 
 use html5gum::{Token, Tokenizer};
 
@@ -25,10 +25,10 @@ pub(super) use self::rows::Merged;
 use self::rows::{OpenRow, Section};
 use self::tree::Place;
 
-/// Most inline elements that are remembered as open at once.
+/// Maximum number of open inline elements that are tracked.
 const OPEN_MAX: usize = 64;
 
-/// The texts of the links that site generators append to headings.
+/// Link texts of the permalinks that site generators append to headings.
 const PERMALINKS: [&str; 8] = [
     "#",
     "\u{b6}",
@@ -71,26 +71,23 @@ struct Reader<'a> {
     outline: &'a Outline<'a>,
     page: &'a mut Page,
     open: Vec<Inline>,
-    /// Where the text stands that was read last.
+    /// The placement of the most recently read text.
     place: Place,
     lines: Lines,
-    /// Whether the text that is read stands above the line.
     is_raised: bool,
-    /// The open row of data. Its cells are single lines of text.
+    /// The open data row. Each of its cells is a single line of text.
     row: Option<OpenRow>,
     section: Section,
 }
 
-/// An inline element that is open.
 struct Inline {
     name: String,
     start: usize,
-    /// Whether its text stands above the line.
     is_raised: bool,
 }
 
 impl Reader<'_> {
-    /// Starts and ends tables, rows and cells. `rest` follows the item.
+    /// Starts and ends tables, rows and cells. `rest` holds the items after `item`.
     fn follow_table(&mut self, item: &Item, rest: &[Item]) {
         match &item.kind {
             Kind::Open(name) if element::is_cell(name) => {
@@ -129,7 +126,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether a text is the link to the heading that it is in.
+    /// Whether the text at `range` is a heading's link to itself.
     fn is_permalink(&self, range: Range, place: Place) -> bool {
         let is_link = self.text[range.1..].starts_with("</a>");
         place.heading.is_some() && is_link && PERMALINKS.contains(&self.text[range.0..range.1].trim())
@@ -149,13 +146,13 @@ impl Reader<'_> {
                 self.page.is_code = place.keeps_lines;
                 self.text(range);
             }
-            // A comment and a reading may stand inside of a sentence; other text that is not seen parts passages by
-            // its tags.
+            // Comments and ruby annotations can occur within a sentence. Other invisible text separates passages
+            // through its tags.
             Kind::Text | Kind::Unseen => {}
         }
     }
 
-    /// Where an element belongs to a sentence in a page of unknown names: where text stands right before it.
+    /// Whether an XML element is inline, which is assumed if text directly precedes it.
     fn is_inline_by_place(&self, start: usize) -> bool {
         let before = self.text[..start].chars().next_back();
         self.outline.dialect() == Dialect::Xml
@@ -195,7 +192,7 @@ impl Reader<'_> {
         if let Some(at) = self.open.iter().rposition(|open| open.name == name) {
             let start = self.open[at].start;
             self.open.truncate(at);
-            // The second part of a formula's power is what it is raised to.
+            // The second child of `<msup>` is the exponent.
             if let Some(power) = self.open.last_mut().filter(|above| above.name == "msup") {
                 power.is_raised = true;
             }
@@ -205,7 +202,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes a tag that ends a passage or, in a row, a word.
+    /// Handles a tag that ends a passage or, within a table row, a word.
     fn part(&mut self, range: Range) {
         if self.row.is_some() {
             self.open.clear();
@@ -251,7 +248,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes the character reference that begins `rest`, or the ampersand alone where it is none; its length.
+    /// Writes the character reference at the start of `rest`, or a literal ampersand if it is not one. Returns the
+    /// number of bytes consumed.
     fn reference(&mut self, rest: &str, at: usize) -> usize {
         let length = reference_length(rest);
         if let Some(decoded) = decode(&rest[..length]) {
@@ -265,11 +263,11 @@ impl Reader<'_> {
     }
 }
 
-/// Longest name of a character reference that is looked up, in bytes; the longest that HTML has is shorter.
+/// Maximum length of a character reference name. It exceeds the longest name in HTML.
 const REFERENCE_BYTES_MAX: usize = 40;
 
-/// The length of what may be a character reference. A number has as many digits as stand there: zeros before it, which
-/// say nothing, have no bound.
+/// Returns the length of the candidate character reference at the start of `rest`. Numeric references have no length
+/// limit, because they can have any number of leading zeros.
 fn reference_length(rest: &str) -> usize {
     let name = &rest.as_bytes()[1..];
     let digits = |from: usize, is_digit: fn(&u8) -> bool| {
@@ -289,7 +287,7 @@ fn reference_length(rest: &str) -> usize {
     1 + length + semicolon
 }
 
-/// What a reference stands for; nothing where it is none, as all that are shorter than `&lt`.
+/// Decodes a character reference. Returns `None` if it is not one, which includes anything shorter than `&lt`.
 fn decode(reference: &str) -> Option<String> {
     if reference.len() < "&lt".len() {
         return None;

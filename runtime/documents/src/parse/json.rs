@@ -1,7 +1,8 @@
-//! JSON and its relatives: strings as people read them, each under its name, with escapes led back to their bytes.
+//! Parser for JSON and related formats. Each string is unescaped and written under its name, and its characters map
+//! back to their source bytes.
 //!
-//! Only what is data throughout is read here, with comments in it or as one value a line; all else is text as it stands. No
-//! tree is built: nesting costs nothing.
+//! It only handles files that are data throughout, allowing comments and one value per line. Other files are read as
+//! plain text. No tree is built, so nesting has no cost.
 
 use std::sync::Arc;
 
@@ -12,14 +13,15 @@ pub(crate) use self::grammar::is_data;
 
 mod grammar;
 
-/// What a segment that begins inside of a string knows of it.
+/// The state of a string that continues into the next segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OpenString {
     quote: char,
     name: Option<Arc<str>>,
 }
 
-/// Parses one segment whose text before left a string open or not; returns what it leaves open itself.
+/// Parses a segment, which starts inside the string `open` if that is set. Returns the string that the segment leaves
+/// open.
 pub(super) fn parse(text: &str, open: Option<&OpenString>, page: &mut Page) -> Option<OpenString> {
     let mut reader = Reader {
         text,
@@ -47,7 +49,7 @@ struct Reader<'a> {
     at: usize,
     page: &'a mut Page,
     fields: Fields,
-    /// Strings of a list that are the lines of one text.
+    /// Consecutive strings of an array that are the lines of one text.
     lines: Letters,
 }
 
@@ -69,7 +71,7 @@ impl Reader<'_> {
                         self.fields.end_name(self.page);
                     }
                     self.page.end_block();
-                    // The values of a list have its name.
+                    // The elements of an array use the array's name.
                     if letter == '{' {
                         self.fields.end_name(self.page);
                     }
@@ -90,7 +92,7 @@ impl Reader<'_> {
         None
     }
 
-    /// Reads a string from behind its opening quote; what is left open at the end of the text.
+    /// Reads a string, starting after its opening quote. Returns its state if the text ends first.
     fn string(&mut self, quote: char, name: Option<Arc<str>>) -> Option<OpenString> {
         let mut value = Letters::new();
         let mut is_closed = false;
@@ -129,7 +131,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Writes the lines that were gathered.
+    /// Writes the buffered lines.
     fn flush(&mut self) {
         if !self.lines.is_empty() {
             let lines = std::mem::take(&mut self.lines);
@@ -137,7 +139,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes a comment, as some put them into JSON; false where there is none.
+    /// Reads a `//` or `/*` comment. Returns `false` if none starts here.
     fn comment(&mut self) -> bool {
         let rest = &self.text[self.at..];
         let (end, skipped) = if rest.starts_with("//") {
@@ -155,7 +157,7 @@ impl Reader<'_> {
         true
     }
 
-    /// A number, a word such as `true`, or a name without quotes.
+    /// Reads a number, a literal such as `true`, or an unquoted name.
     fn bare(&mut self) {
         let rest = &self.text[self.at..];
         let is_end = |letter: char| {

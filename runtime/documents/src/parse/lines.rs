@@ -1,8 +1,9 @@
-//! Text in lines: paragraphs between blank lines, with list items apart and underlined titles as headings.
+//! Line-based parser: blank lines separate paragraphs, each list item is a passage, and underlined titles become
+//! headings.
 //!
-//! It takes characters with their places one by one, so that it reads a plain file, text between `<pre>`, a listing in
-//! Markdown and a string with escapes alike. The titles are those of reStructuredText and of old text files: one
-//! line, then a line that repeats one sign.
+//! It consumes single characters with their source ranges, so it works for plain files, `<pre>` content, Markdown code
+//! blocks and strings with escapes. Titles follow reStructuredText and older text files: one line, followed by a line
+//! that repeats one character.
 
 use anthill_text::sentence;
 
@@ -10,40 +11,40 @@ use super::Page;
 use super::headings::Underline;
 use crate::render::Range;
 
-/// Longest line that can be a title, in bytes.
+/// Longer lines cannot be titles.
 const TITLE_BYTES_MAX: usize = 200;
 
-/// How much shorter than its title an underline may be: people count badly.
+/// Number of characters by which an underline may be shorter than its title, since authors miscount.
 const UNDERLINE_SHORT_BY: usize = 2;
 
-/// A line of a listing from this many characters on may have been broken to fit, and goes on in the next one.
+/// A listing's line of at least this length may be hard-wrapped, and then continues on the next line.
 const FULL_LINE_CHARS: usize = 45;
 
-/// A line with its line end, and the position at which it starts.
+/// A line's start offset and its text, including the line ending.
 pub(crate) type Line<'a> = (usize, &'a str);
 
-/// What a line end means.
+/// The meaning of a line break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
-    /// White space: lines of a paragraph belong together.
+    /// A line break is whitespace within a paragraph.
     Prose,
-    /// The same in a whole document, whose titles form its outline.
+    /// Like prose, but for a whole document, whose titles form its outline.
     Document,
-    /// As in prose behind long lines of words, else it is kept.
+    /// A line break is preserved, unless it follows a long line of words.
     Listing,
-    /// The end of a passage: each line says something of its own, lines that are set in go on with it.
+    /// Each line is a passage, and indented lines continue it.
     Records,
 }
 
-/// A reader of lines.
+/// Groups lines into passages.
 pub(super) struct Lines {
     style: Style,
     line: Vec<(char, Range)>,
-    /// Lines of the paragraph so far.
+    /// Number of lines in the current paragraph.
     paragraph: usize,
-    /// Where the line before ended, and whether it goes on.
+    /// The range of the previous line's ending, and whether that line looks wrapped.
     end: Option<(Range, Goes)>,
-    /// The sign of the rule directly above the paragraph.
+    /// The character of the horizontal rule directly above the paragraph.
     overline: Option<char>,
 }
 
@@ -64,7 +65,6 @@ impl Lines {
         }
     }
 
-    /// Takes the next character.
     pub(super) fn push(&mut self, letter: char, place: Range, page: &mut Page) {
         if letter == '\n' {
             self.end_line(place, page);
@@ -73,14 +73,14 @@ impl Lines {
         }
     }
 
-    /// Takes the text that stands at `start`.
+    /// Pushes `text`, which starts at offset `start`.
     pub(super) fn push_str(&mut self, text: &str, start: usize, page: &mut Page) {
         for (at, letter) in text.char_indices() {
             self.push(letter, (start + at, start + at + letter.len_utf8()), page);
         }
     }
 
-    /// Ends the last line; the passage is left open.
+    /// Ends the last line, leaving the passage open.
     pub(super) fn finish(&mut self, page: &mut Page) {
         if let Some((_, place)) = self.line.last().copied() {
             self.end_line((place.1, place.1), page);
@@ -109,7 +109,7 @@ impl Lines {
             self.content(content, indent, page);
             self.end = Some((end, goes_on(content)));
         }
-        // The room is used again.
+        // Reuse the allocation.
         self.line = line;
         self.line.clear();
     }
@@ -147,7 +147,7 @@ impl Lines {
     }
 }
 
-/// Returns the lines of a text.
+/// Returns the lines of a text with their offsets.
 pub(crate) fn of(text: &str) -> impl Iterator<Item = Line<'_>> {
     let mut start = 0;
     text.split_inclusive('\n').map(move |line| {
@@ -157,7 +157,7 @@ pub(crate) fn of(text: &str) -> impl Iterator<Item = Line<'_>> {
     })
 }
 
-/// Whether a line is a horizontal rule of a drawn table.
+/// Whether a line is a horizontal rule of a text-drawn table.
 pub(crate) fn is_rule(line: &str) -> bool {
     let is_stroke = |sign: char| matches!(sign, '-' | '=' | '\u{2500}' | '\u{2501}' | '\u{2550}');
     let is_joint =
@@ -165,7 +165,7 @@ pub(crate) fn is_rule(line: &str) -> bool {
     line.chars().all(|sign| is_stroke(sign) || is_joint(sign)) && line.matches(is_stroke).count() >= 2
 }
 
-/// Whether a line looks broken to fit: long, of words, and with nothing that ends a line of a program.
+/// Guesses whether a line is hard-wrapped: it is long, consists mostly of words, and does not end like a line of code.
 fn goes_on(content: &[(char, Range)]) -> Goes {
     let words = content
         .iter()
@@ -181,7 +181,7 @@ fn goes_on(content: &[(char, Range)]) -> Goes {
     }
 }
 
-/// Whether a line that this many signs stand under is a title, and not a note above a rule.
+/// Whether a line with an underline of this length is a title, rather than text above a horizontal rule.
 fn is_title(line: &str, underline: usize) -> bool {
     line.len() <= TITLE_BYTES_MAX
         && line.chars().count() <= underline + UNDERLINE_SHORT_BY
@@ -195,7 +195,7 @@ fn is_underline(content: &[(char, Range)]) -> bool {
         && content.iter().all(|(letter, _)| *letter == first)
 }
 
-/// The characters of a bullet with its space at the start of a line.
+/// Returns the length of a leading bullet and its space, or 0.
 fn bullet_length(content: &[(char, Range)]) -> usize {
     match content {
         [('-' | '*' | '+' | '\u{2022}', _), (' ', _), ..] => 2,

@@ -1,8 +1,9 @@
-//! Markdown: paragraphs, list items, quotes, table rows, listings and blocks of HTML become passages; images are left
-//! out.
+//! Markdown parser. Paragraphs, list items, quotes, table rows, code blocks and HTML blocks become passages. Images are
+//! omitted.
 //!
-//! People write it loosely, and programs wrap what they write: a report that stands whole between fences is read
-//! without them, a fence that is never closed fences nothing, and a fence that says it holds Markdown is believed.
+//! Parsing is lenient, because hand-written Markdown is loose and programs often wrap their output in fences. Fences
+//! around the whole document are ignored, as is an unclosed fence. A code block whose language is Markdown is parsed as
+//! Markdown.
 
 use std::borrow::Cow;
 use std::ops;
@@ -20,7 +21,7 @@ mod extensions;
 
 pub(super) use self::extensions::{Indented, is_admonition};
 
-/// How often Markdown is read inside of Markdown.
+/// Maximum depth of Markdown nested in Markdown code blocks.
 const NESTED_MAX: usize = 2;
 
 /// The blocks that a segment leaves open for the next one.
@@ -29,18 +30,17 @@ pub(crate) struct Open {
     /// The number of columns of the open table.
     columns: Option<usize>,
     pub(super) indented: Indented,
-    /// Whether the current segment ends in a listing.
+    /// Whether the current segment ends inside a fenced code block.
     is_in_listing: bool,
-    /// Whether the current segment starts inside of a line.
     is_in_line: bool,
 }
 
-/// The listings that the cuts around a segment have interrupted.
+/// The fenced code blocks that cross a segment's boundaries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Fences {
-    /// The marker of the listing in which the segment starts.
+    /// The fence of the code block in which the segment starts.
     pub(crate) open: Option<Arc<str>>,
-    /// Whether it ends in a listing that a later segment closes.
+    /// Whether the segment ends in a code block that a later segment closes.
     pub(crate) continues: bool,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn parse(text: &str, place: Position, fences: &Fences, page: &mut Pag
     page.markdown = parse_at(text, listing, place, page.markdown, page, 0);
 }
 
-/// Parses the text from a position on, and returns the blocks that it leaves open.
+/// Parses the text from offset `from`, and returns the blocks that it leaves open.
 fn parse_at(text: &str, from: usize, place: Position, open: Open, page: &mut Page, nested: usize) -> Open {
     page.current.shift_by(from);
     let bare = unwrapped(&text[from..]);
@@ -94,7 +94,7 @@ fn parse_at(text: &str, from: usize, place: Position, open: Open, page: &mut Pag
     }
 }
 
-/// Returns the header of a table that these rows can continue.
+/// Returns an empty table header that `rows` can follow.
 fn empty_header(columns: usize, rows: &str) -> String {
     let quote = if rows.starts_with('>') { "> " } else { "" };
     let [labels, rule] = [" |", "-|"].map(|cell| cell.repeat(columns));
@@ -102,7 +102,7 @@ fn empty_header(columns: usize, rows: &str) -> String {
 }
 
 fn options(place: Position) -> Options {
-    // Boxes of tasks (`[x]`) are left to be words: whether something is done is a part of what a list says.
+    // Task list markers (`[x]`) remain text, because whether a task is done is part of the content.
     let body = Options::ENABLE_TABLES
         | Options::ENABLE_FOOTNOTES
         | Options::ENABLE_STRIKETHROUGH
@@ -112,12 +112,12 @@ fn options(place: Position) -> Options {
             body | Options::ENABLE_YAML_STYLE_METADATA_BLOCKS
                 | Options::ENABLE_PLUSES_DELIMITED_METADATA_BLOCKS
         }
-        // Further on, two rules around a paragraph must not hide it as front matter.
+        // In later segments, a paragraph between two horizontal rules must not be mistaken for front matter.
         Position::Later => body,
     }
 }
 
-/// The run of back-ticks or tildes that a line consists of or begins with, and what stands behind it.
+/// Splits a fence line into its run of backticks or tildes and its info string.
 pub(crate) fn fence_of(line: &str) -> Option<(&str, &str)> {
     let content = line.trim();
     let sign = content.chars().next().filter(|sign| matches!(sign, '`' | '~'))?;
@@ -127,12 +127,12 @@ pub(crate) fn fence_of(line: &str) -> Option<(&str, &str)> {
     (marker.len() >= 3 && !is_code_span).then_some((marker, behind.trim()))
 }
 
-/// Whether a line closes a listing that this marker has opened.
+/// Whether a line closes the code block that the fence `opened` started.
 pub(crate) fn closes(line: &str, opened: &str) -> bool {
     fence_of(line).is_some_and(|(marker, behind)| behind.is_empty() && marker.starts_with(opened))
 }
 
-/// Whether a fence says that it holds Markdown.
+/// Whether a fence's info string names Markdown.
 pub(crate) fn is_markdown(info: &str) -> bool {
     let language = info.split([' ', ',', '{', '\t']).next().unwrap_or_default();
     ["markdown", "md", "mdx", "gfm", "commonmark", "rmd", "qmd"]
@@ -140,7 +140,8 @@ pub(crate) fn is_markdown(info: &str) -> bool {
         .any(|known| language.eq_ignore_ascii_case(known))
 }
 
-/// Where the listing ends that is open at the start: behind its closing fence, or at the end.
+/// Returns the end of the code block that is open at the start of `text`: after its closing fence, or at the end of the
+/// text.
 fn listing_end(text: &str, fence: &str) -> usize {
     let mut end = 0;
     for line in text.split_inclusive('\n') {
@@ -161,7 +162,7 @@ fn without_fence(listing: &str) -> &str {
     }
 }
 
-/// The text without the fences around all of it, which are turned into spaces.
+/// Replaces fences that enclose the whole text with spaces.
 fn unwrapped(text: &str) -> Cow<'_, str> {
     let first = text.len() - text.trim_start().len();
     let line_end = |from: usize| text[from..].find('\n').map_or(text.len(), |at| from + at);
@@ -192,7 +193,7 @@ fn unwrapped(text: &str) -> Cow<'_, str> {
     Cow::Owned(bare)
 }
 
-/// A block whose lines are gathered before it is read.
+/// A block whose lines are collected before it is parsed.
 struct Gathered {
     kind: BlockKind,
     range: ops::Range<usize>,
@@ -210,10 +211,9 @@ enum BlockKind {
 
 struct Reader<'a> {
     text: &'a str,
-    /// The ends of lines that also end a passage.
+    /// The offsets of line ends that also end a passage.
     title_ends: &'a [usize],
     page: &'a mut Page,
-    /// How many images are open.
     images: usize,
     block: Option<Gathered>,
     nested: usize,
@@ -223,13 +223,12 @@ struct Reader<'a> {
     columns: Option<usize>,
 }
 
-/// What tags inside of a sentence say of the text behind them.
+/// The effect of inline HTML tags on the following text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Inline {
     Plain,
-    /// It stands above the line.
     Raised,
-    /// It says how to read the characters before it.
+    /// A pronunciation guide for the preceding characters, which is omitted.
     Reading,
 }
 
@@ -259,13 +258,12 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether the line break that ends here follows the title of an admonition.
+    /// Whether the line break that ends at `end` follows the title of an admonition.
     fn ends_title(&self, end: usize) -> bool {
         let line_end = self.text[..end].trim_end().len();
         self.title_ends.binary_search(&line_end).is_ok()
     }
 
-    /// Takes a tag inside of a sentence.
     fn tag(&mut self, tag: &str, range: &ops::Range<usize>) {
         let name = tag.trim_start_matches(['<', '/']);
         let end = name.find(|letter: char| !letter.is_ascii_alphanumeric());
@@ -282,7 +280,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Adds words that stand at `start` if they stand there as they are, else as something decoded from `range`.
+    /// Writes `words`. Their characters map to the source at `start` if they appear there verbatim, and otherwise to
+    /// the whole of `range`.
     fn words(&mut self, words: &CowStr<'_>, start: usize, range: &ops::Range<usize>) {
         self.page.work += words.len() as u64;
         let stands_there = self.text[start..].starts_with(words.as_ref());
@@ -371,7 +370,7 @@ impl Reader<'_> {
         }
     }
 
-    /// How the content of a code block is read.
+    /// Decides how to parse the content of a code block.
     fn listing_kind(&self, kind: &CodeBlockKind<'_>, range: &ops::Range<usize>) -> BlockKind {
         let CodeBlockKind::Fenced(info) = kind else {
             return BlockKind::Listing;
@@ -398,7 +397,7 @@ impl Reader<'_> {
         let start = first.start;
         let end = last.end.min(block.range.end).max(first.start);
         let text = self.text;
-        // Marks of quotes and lists between the lines of a block are no part of it.
+        // Quote and list markers between the lines of a block are not part of its content.
         let source = if block.pieces.windows(2).all(|pair| pair[0].end == pair[1].start) {
             Cow::Borrowed(&text[start..end])
         } else {
@@ -440,7 +439,7 @@ fn front_matter_title(source: &str) -> Option<&str> {
     Some(value.trim().trim_matches(['"', '\''])).filter(|title| title.contains(char::is_alphanumeric))
 }
 
-/// A stretch of text in which all but these pieces is white space of the same length.
+/// Returns `range` of the text, with everything outside `pieces` replaced by spaces of the same length.
 fn pieces_alone(text: &str, pieces: &[ops::Range<usize>], range: ops::Range<usize>) -> String {
     let mut alone = String::with_capacity(range.len());
     let mut at = range.start;

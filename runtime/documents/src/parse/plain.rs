@@ -1,4 +1,4 @@
-//! Plain text, as an editor shows it.
+//! Parser for plain text without markup.
 
 use super::Page;
 use super::lines::{Lines, Style};

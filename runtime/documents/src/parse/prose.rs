@@ -1,6 +1,6 @@
-//! Plain text, reStructuredText and `AsciiDoc`: paragraphs and titles, with blocks of code and tables between them.
+//! Parser for plain text, reStructuredText and `AsciiDoc`: paragraphs, titles, code blocks and tables.
 //!
-//! The blocks of reStructuredText are recognized in all plain text, because its files are often named `.txt`.
+//! reStructuredText blocks are recognized in all plain text, because such files are often named `.txt`.
 
 use std::sync::Arc;
 
@@ -11,19 +11,18 @@ mod asciidoc;
 mod drawn;
 mod rest;
 
-/// The markup of a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     Plain,
     AsciiDoc,
 }
 
-/// A block that is not prose. It may continue in the next segment.
+/// A code block or table. It may continue in the next segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Block {
-    /// Code that is indented further than this.
+    /// Code that is indented by more than this many columns.
     Literal(usize),
-    /// An interactive session, up to the next empty line.
+    /// An interactive Python session, up to the next blank line.
     Session,
     /// Code up to this closing line.
     Delimited(Arc<str>),
@@ -32,19 +31,18 @@ pub(crate) enum Block {
     AsciiDocTable(asciidoc::Table),
 }
 
-/// The start of a block.
 struct Opening {
-    /// How many lines of markup precede its content.
+    /// Number of markup lines before the block's content.
     markup: usize,
     block: Block,
 }
 
-/// The lines that a block has read.
+/// The result of passing lines to a block.
 #[derive(Debug, Clone, Copy)]
 enum Extent {
-    /// It ended after this many.
+    /// The block ended after this many lines.
     Closed(usize),
-    /// It read them all, and may continue.
+    /// The block consumed all lines and may continue.
     Open,
 }
 
@@ -71,7 +69,7 @@ pub(super) fn parse(
     }
 }
 
-/// Reads prose up to the next block. Returns the number of lines that precede the block.
+/// Parses prose up to the next block. Returns that block and the number of lines before it.
 fn paragraphs(all: &[Line<'_>], dialect: Dialect, page: &mut Page) -> Option<(usize, Opening)> {
     let mut prose = Lines::new(Style::Document);
     let mut found = None;
@@ -140,7 +138,7 @@ fn end_of_indented(lines: &[Line<'_>], outer: usize, page: &Page) -> Option<usiz
     })
 }
 
-/// Adds `tail`, the end of a line, to the current text.
+/// Appends `tail`, a suffix of the line, to the current text.
 fn push_tail((start, line): Line<'_>, tail: &str, page: &mut Page) {
     page.current.push_str(tail, start + line.len() - tail.len());
 }

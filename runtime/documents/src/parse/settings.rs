@@ -1,7 +1,7 @@
-//! Settings and data in lines (YAML, TOML, INI and their relatives): values under their names, comments, and texts of
-//! several lines.
+//! Parser for line-based settings and data (YAML, TOML, INI and related formats): named values, comments and multi-line
+//! strings.
 //!
-//! Lines are read one by one and leniently: a file that its own parser would refuse is still text that people read.
+//! Parsing is lenient and line by line, because a file that is invalid in its format still contains readable text.
 
 use std::sync::Arc;
 
@@ -9,27 +9,28 @@ use super::Page;
 use super::fields::{Fields, Letters, is_prose, letters, unescaped};
 use super::lines::{Lines, Style};
 
-/// How lines are understood.
+/// The syntax of a settings file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Names before a colon, texts by indentation.
+    /// `name: value`, with multi-line strings marked by indentation.
     Yaml,
-    /// Names before an equals sign, sections in brackets, texts between three quotes.
+    /// `name = value`, with sections in brackets and triple-quoted strings.
     Toml,
-    /// Names before an equals sign or a colon; a semicolon makes a comment.
+    /// `name = value` or `name: value`. A semicolon starts a comment.
     Ini,
 }
 
-/// A text of several lines that a segment leaves open.
+/// A multi-line string that continues into the next segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OpenText {
-    /// Until a line is indented no more than this.
+    /// Ends before the first line with at most this indentation.
     Indented(usize),
-    /// Until these quotes.
+    /// Ends at these quotes.
     Quoted(&'static str),
 }
 
-/// Parses one segment whose text before left a text open or not; returns what it leaves open itself.
+/// Parses a segment, which starts inside the string `open` if that is set. Returns the string that the segment leaves
+/// open.
 pub(super) fn parse(
     dialect: Dialect,
     text: &str,
@@ -62,14 +63,13 @@ struct Reader<'a> {
     fields: Fields,
     open: Option<OpenText>,
     lines: Lines,
-    /// The heading above an open text, which has its name for a heading.
+    /// Saved while a multi-line string uses its name as the heading.
     above: Above,
     in_comment: bool,
 }
 
-/// Which heading stands above once an open text ends.
+/// The heading to restore when a multi-line string ends.
 enum Above {
-    /// The one that stands there now.
     Same,
     Was(Option<Arc<str>>),
 }
@@ -120,7 +120,7 @@ impl Reader<'_> {
         Some(content.len() - content.trim_start_matches(sign).len())
     }
 
-    /// Lines of comments in a row are one text.
+    /// Adds a comment line. Consecutive comment lines form one passage.
     fn comment(&mut self, words: &str, at: usize) {
         if !self.in_comment || !words.contains(char::is_alphanumeric) {
             self.end_record();
@@ -131,7 +131,8 @@ impl Reader<'_> {
         self.page.current.push_line_end((end, end));
     }
 
-    /// The name of a section, and what stands behind it. An item of a list is none, which TOML writes much alike.
+    /// Parses a section header into its name and the rest of the line. A TOML array element looks similar, and is
+    /// rejected.
     fn section<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
         let (inner, behind) = content.strip_prefix('[')?.split_once(']')?;
         let behind = behind.trim_start_matches(']').trim_start();
@@ -140,7 +141,7 @@ impl Reader<'_> {
             Dialect::Toml => !inner.contains([',', ' ']) && (behind.is_empty() || behind.starts_with('#')),
             Dialect::Ini => !content.contains('='),
         };
-        // What begins with a bracket again is a list of lists, and no section is behind a section.
+        // A second bracket indicates a nested array, since one section header cannot follow another on a line.
         (is_section && !behind.starts_with('[')).then(|| (inner.trim_start_matches('['), behind))
     }
 
@@ -171,7 +172,7 @@ impl Reader<'_> {
             ));
             self.value(value, value_at, indent, next);
         } else {
-            // It belongs to the name above, if that has no value yet.
+            // The value belongs to the preceding name, if that has no value yet.
             if self.page.current.has_text() && self.fields.heading().is_none() {
                 self.page.current.push_break((at, at));
             }
@@ -179,7 +180,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The name and the value of a line, without white space at their ends.
+    /// Splits a line into its trimmed name and value.
     fn split<'b>(&self, content: &'b str) -> Option<(&'b str, &'b str)> {
         let is_separator = |at: usize, sign: char| match (self.dialect, sign) {
             (Dialect::Yaml, ':') => {
@@ -217,7 +218,7 @@ impl Reader<'_> {
             self.begin_text(OpenText::Indented(indent));
             return self.lines.push_str(&format!("{value}\n"), at, self.page);
         }
-        // A bracket alone opens or closes a list, whose items have the name before it.
+        // A lone bracket opens or closes a list, whose items use the preceding name.
         if value.contains(char::is_alphanumeric) {
             let (plain, remark) = self.plain(value, at);
             self.fields.value(&plain, self.page);
@@ -225,7 +226,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A remark behind a value: a text of its own, unless it is a word or two.
+    /// Writes the comment after a value. It becomes its own passage unless it is very short.
     fn remark(&mut self, remark: &str, at: usize) {
         let words = remark.trim_start_matches('#');
         if is_prose(words) {
@@ -237,26 +238,26 @@ impl Reader<'_> {
         }
     }
 
-    /// A value without its quotes and escapes, and the remark behind it.
+    /// Returns a value with its quotes and escapes removed, and the comment after it.
     fn plain<'b>(&self, value: &'b str, at: usize) -> (Letters, &'b str) {
         let (mut plain, behind) = match value.chars().next() {
             Some(quote @ ('"' | '\'')) => quoted(value, quote, at),
             _ => (Letters::new(), value),
         };
-        // In the oldest of the dialects, such a sign is a part of the value.
+        // In INI, `#` is part of the value.
         let remark = (self.dialect != Dialect::Ini)
             .then(|| remark_start(behind))
             .flatten()
             .unwrap_or(behind.len());
         let rest = behind[..remark].trim_end();
-        // What stands behind the quotes may be more of a line that is no setting.
+        // Preserve text after the closing quote, because the line may not be a setting.
         if plain.is_empty() || !matches!(rest.trim(), "," | ";") {
             plain.extend(letters(rest, at + value.len() - behind.len()));
         }
         (plain, &behind[remark..])
     }
 
-    /// Whether the next line belongs to the value before it.
+    /// Whether the next line continues the preceding value.
     fn is_continued(&self, next: &str, indent: usize) -> bool {
         let content = next.trim();
         let is_own = content.is_empty()
@@ -276,7 +277,7 @@ impl Reader<'_> {
         self.open = Some(open);
     }
 
-    /// Ends what was read of an open text.
+    /// Flushes the multi-line string read so far, and restores the heading.
     fn end_text(&mut self) {
         self.lines.finish(self.page);
         self.page.end_block();
@@ -304,7 +305,7 @@ fn unquoted(name: &str) -> &str {
     name.trim_matches(['"', '\''])
 }
 
-/// Whether a text of several lines follows: `|`, `>` and their signs for its ends.
+/// Whether a value is a YAML block scalar header: `|` or `>`, with optional chomping and indentation indicators.
 fn is_block_header(value: &str) -> bool {
     let header = value.split(" #").next().unwrap_or_default().trim();
     let behind = header.strip_prefix(['|', '>']);
@@ -315,12 +316,12 @@ fn is_block_header(value: &str) -> bool {
     })
 }
 
-/// Where a remark begins: at a sign with white space before it.
+/// Returns the offset of a trailing comment, which starts with `#` after a space.
 fn remark_start(text: &str) -> Option<usize> {
     text.find(" #").map(|at| at + 1)
 }
 
-/// A string without its quotes and escapes, and what stands behind it.
+/// Parses a quoted string. Returns its unescaped content and the text after it.
 fn quoted(value: &str, quote: char, at: usize) -> (Letters, &str) {
     let mut plain = Letters::new();
     let mut place = 1;

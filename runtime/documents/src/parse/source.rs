@@ -1,21 +1,22 @@
-//! Source files: comments and documentation strings become passages; code is left out.
+//! Parser for source files. Comments and docstrings become passages, and code is omitted.
 //!
-//! A comment counts where a line begins with it. A marker further on in a line may stand inside a string, and
-//! telling strings apart would take a lexer per language; what is lost are remarks behind code.
+//! Only comments that start a line are read. A marker later in the line could be inside a string, and recognizing
+//! strings would need a lexer for each language. Trailing comments are therefore lost.
 
 use super::Page;
 use crate::format::Comments;
 
-/// What a line left open for the next one.
+/// A comment or string that continues on the next line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Inside {
-    /// A comment or documentation string that ends with this marker.
+    /// A comment or docstring that ends with this marker.
     Comment(&'static str),
-    /// A string that is no documentation and ends with this marker.
+    /// A string, other than a docstring, that ends with this marker.
     Literal(&'static str),
 }
 
-/// Parses one segment whose text before left `inside` open; returns what it leaves open itself.
+/// Parses a segment, which starts in the construct `inside` if that is set. Returns the construct that the segment
+/// leaves open.
 pub(super) fn parse(
     comments: &'static Comments,
     text: &str,
@@ -36,7 +37,7 @@ pub(super) fn parse(
     reader.inside
 }
 
-/// Whether a line stands in a code listing inside a comment.
+/// Whether a line is in a fenced code block within a comment.
 #[derive(PartialEq, Eq)]
 enum Listing {
     Inside,
@@ -96,7 +97,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The length of the marker that opens a block here, and the marker that closes it.
+    /// If `content` starts a block comment or docstring, returns the length of its opening marker and its closing
+    /// marker.
     fn block_opening(&self, content: &str) -> Option<(usize, &'static str)> {
         let block = self
             .comments
@@ -119,7 +121,7 @@ impl Reader<'_> {
         Some((prefix + quote.len(), quote))
     }
 
-    /// Notes a string that begins on a line of code and goes on over the next ones.
+    /// Records a multi-line string that starts on a line of code.
     fn open_literal(&mut self, content: &str) {
         for quote in self.comments.docstrings {
             if content.matches(quote).count() % 2 == 1 {
@@ -139,7 +141,7 @@ impl Reader<'_> {
                 Listing::Outside => Listing::Inside,
             };
         } else if self.listing == Listing::Inside {
-            // A listing is code.
+            // Skip the content of code blocks.
         } else if !remark.text.contains(char::is_alphanumeric) {
             self.page.end_block();
         } else if remark.kind == RemarkKind::Title && self.comments.line.contains(&"//") {
@@ -178,7 +180,7 @@ struct Remark<'a> {
 
 impl<'a> Remark<'a> {
     fn of(line: &'a str) -> Self {
-        // The rest of markers such as `///`, `//!`, `/**`, `#:` and `-- |`.
+        // Strip the rest of markers such as `///`, `//!`, `/**`, `#:` and `-- |`.
         let unmarked = line.trim_start_matches(['/', '!', '*', '#', '-', ';', '%', '|', '^', ':']);
         let mut text = unmarked.trim_start();
         if unmarked.len() == line.len() {
@@ -207,7 +209,7 @@ impl<'a> Remark<'a> {
     }
 }
 
-/// The text behind the star that many styles put before the lines of a block.
+/// Strips the `*` that many styles put before each line of a block comment.
 fn continuation(text: &str) -> &str {
     match text.strip_prefix('*') {
         Some(rest) if rest.starts_with(char::is_whitespace) || rest.is_empty() => rest.trim_start(),

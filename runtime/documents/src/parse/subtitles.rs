@@ -1,10 +1,11 @@
-//! Subtitles: what is said, without numbers, times and marks of voices; a sentence goes on from one to the next.
+//! Subtitle parser. It extracts the spoken text without cue numbers, timestamps or voice tags. A sentence can span
+//! several cues.
 
 use anthill_text::sentence;
 
 use super::Page;
 
-/// A passage ends with a subtitle from this many bytes on, whether a sentence ends there or not.
+/// A passage of at least this size ends with the current cue, even in the middle of a sentence.
 const PASSAGE_BYTES: usize = 1500;
 
 /// Parses one segment.
@@ -28,7 +29,7 @@ pub(super) fn parse(text: &str, page: &mut Page) {
     }
 }
 
-/// Adds a line without what stands between angle brackets.
+/// Adds a line without its tags in angle brackets.
 fn push_words(line: &str, start: usize, page: &mut Page) {
     page.work += line.len() as u64;
     let last_end = line.rfind('>').unwrap_or(0);

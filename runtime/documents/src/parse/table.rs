@@ -1,6 +1,6 @@
-//! Tables of every format: a row is one passage, and it carries its table's header.
+//! Table handling for all formats. Each row is one passage, which carries its table's header.
 //!
-//! A header row is also a passage, without a header. No text is therefore lost if a first row is mistaken for one.
+//! A header row is also a passage, without a header, so no text is lost if a first row is mistaken for a header.
 
 use std::sync::Arc;
 
@@ -8,24 +8,23 @@ use super::Page;
 use crate::parse::header::is_header;
 use crate::render::{Builder, CELL_SEPARATOR};
 
-/// Longest header that is kept, in bytes.
+/// Longer headers are truncated.
 const HEADER_BYTES_MAX: usize = 4096;
 
-/// Longest label of one column, in bytes.
+/// Longer column labels are truncated.
 const LABEL_BYTES_MAX: usize = 300;
 
-/// Most columns that are counted for a header, or for a row that a cut has interrupted.
+/// Maximum number of columns that are tracked for a header, or for a row that is split across segments.
 const COLUMNS_MAX: usize = 1024;
 
-/// Most tables that are open inside of each other.
+/// Maximum nesting depth of open tables.
 const NESTED_MAX: usize = 8;
 
 /// A row under construction.
 #[derive(Debug, Default)]
 pub(super) struct Row {
-    /// The cells that have text, with their columns.
+    /// The non-empty cells, with their columns.
     cells: Vec<(usize, Cell)>,
-    /// The column of the next cell.
     column: usize,
 }
 
@@ -46,7 +45,7 @@ impl Cell {
 }
 
 impl Row {
-    /// Starts a row at a column other than the first.
+    /// Starts a row at `column`.
     pub(super) fn at(column: usize) -> Self {
         Self {
             cells: Vec::new(),
@@ -54,18 +53,17 @@ impl Row {
         }
     }
 
-    /// Returns the column of the next cell.
     pub(super) const fn column(&self) -> usize {
         self.column
     }
 
-    /// Takes the page's current text as the next cell.
+    /// Takes the current text of `page` as the next cell.
     pub(super) fn end_cell(&mut self, page: &mut Page) {
         let cell = page.current.take_cell();
         self.add(Cell::Own(cell));
     }
 
-    /// Adds a cell whose text is written elsewhere, or an empty one.
+    /// Adds a cell that repeats text from another cell. The text may be empty.
     pub(super) fn repeat(&mut self, text: Arc<str>) {
         self.add(Cell::Repeated(text));
     }
@@ -77,12 +75,12 @@ impl Row {
         self.column += 1;
     }
 
-    /// Whether a cell has text of its own.
+    /// Whether any cell has text that is not repeated from another cell.
     pub(super) fn has_text(&self) -> bool {
         self.start().is_some()
     }
 
-    /// Returns the text of the last cell with text, if it is in this column.
+    /// Returns the text of the last non-empty cell if it is in `column`, otherwise an empty string.
     pub(super) fn text_at(&self, column: usize) -> &str {
         let last = self.cells.last().filter(|(last, _)| *last == column);
         last.map_or("", |(_, cell)| cell.text())
@@ -134,7 +132,7 @@ impl Row {
 pub(crate) struct Tables(Vec<Table>);
 
 impl Tables {
-    /// Opens a table inside of the open ones.
+    /// Opens a table inside the open ones.
     pub(super) fn open(&mut self) {
         if self.0.len() == NESTED_MAX {
             self.0.remove(0);
@@ -147,12 +145,10 @@ impl Tables {
         self.0.pop();
     }
 
-    /// Whether any table is open.
     pub(super) const fn is_open(&self) -> bool {
         !self.0.is_empty()
     }
 
-    /// Whether the innermost table has a row that is marked as a header.
     pub(super) fn has_marked_header(&self) -> bool {
         self.0.last().is_some_and(|table| table.is_marked)
     }
@@ -178,7 +174,7 @@ enum State {
     Empty,
     /// One unmarked row has been read. The next row decides whether it is the header.
     FirstRow(Vec<String>),
-    /// The last rows were marked as a header, and have these labels.
+    /// The labels of the preceding rows, which were marked as a header.
     Header(Vec<String>),
     Body,
 }
@@ -186,9 +182,8 @@ enum State {
 /// The role of a row, according to its markup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum RowKind {
-    /// A header. Consecutive header rows are joined by column.
+    /// Consecutive header rows are joined by column.
     Header,
-    /// Data.
     #[default]
     Data,
     /// Data, or the header if it is the first row and looks like one.
@@ -205,7 +200,7 @@ pub(super) fn end_row(row: Row, kind: RowKind, page: &mut Page) {
 }
 
 impl Table {
-    /// Takes the next row, and returns its header.
+    /// Updates the state with the next row, and returns the header that applies to it.
     fn take(&mut self, row: &Row, kind: RowKind) -> Option<Arc<str>> {
         match (std::mem::replace(&mut self.state, State::Body), kind) {
             (above, RowKind::Header) => {

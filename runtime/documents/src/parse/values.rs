@@ -1,6 +1,6 @@
-//! Separated values: CSV, TSV and their variants.
+//! Parser for delimiter-separated values: CSV, TSV and their variants.
 //!
-//! The `csv` crate is not used because every character must keep its position, and because a stray quotation mark must
+//! The `csv` crate is not used, because every character must map to its source offset, and a stray quotation mark must
 //! not swallow the rest of the file.
 
 use super::Page;
@@ -13,7 +13,7 @@ mod layout;
 pub(crate) use self::cells::{Cell, Cells, Edges};
 pub(crate) use self::layout::{DELIMITERS, declaration, delimiter};
 
-/// The position in a file at which a segment starts.
+/// The parser state at the start of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Resume {
     pub(crate) delimiter: u8,
@@ -23,7 +23,7 @@ pub(crate) struct Resume {
 }
 
 impl Resume {
-    /// Returns the position at the start of a row.
+    /// Returns the state at the start of a row.
     pub(crate) fn new(delimiter: u8) -> Self {
         Self {
             delimiter,
@@ -74,7 +74,7 @@ fn push(text: &str, cell: &Cell, page: &mut Page) {
     }
     let mut letters = content.char_indices().peekable();
     while let Some((at, letter)) = letters.next() {
-        // A terminal's colour code ends with a letter.
+        // Skip an ANSI colour code, which ends with a letter.
         if letter == '\u{1b}' && letters.next_if(|(_, next)| *next == '[').is_some() {
             letters.find(|(_, next)| !next.is_ascii_digit() && *next != ';');
             continue;

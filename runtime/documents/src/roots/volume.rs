@@ -1,16 +1,16 @@
-//! The links of a volume that Kubernetes mounts from a `ConfigMap` or a `Secret`.
+//! Resolves the symbolic links of a volume that Kubernetes mounts from a `ConfigMap` or a `Secret`.
 //!
-//! Each name in it is a link to `..data/NAME`, and `..data` is a link to a hidden directory such as `..2031_07_04`. Resolving
-//! them only yields another path inside the input. That path is then opened without following any link, so a link that changes
-//! in between cannot lead outside.
+//! Each name in the volume is a link to `..data/NAME`, and `..data` is a link to a hidden directory such as
+//! `..2031_07_04`. Resolving them only yields another path inside the input. That path is then opened without following
+//! any link, so a link that changes in between cannot lead outside.
 
 use std::fs;
 use std::path::Path;
 
-/// Returns the path below `base` at which a volume keeps the file or directory that is named `below`.
+/// Returns the path, relative to `base`, at which a volume stores the file or directory `below`.
 ///
-/// It must be the same path with one directory inserted whose name starts with two dots. Every file therefore has one name, and
-/// no other hidden file can be reached.
+/// The result must equal `below` with one directory inserted whose name starts with two dots. Every file therefore has
+/// one name, and no other hidden file can be reached.
 pub(super) fn real_path(base: &Path, below: &str) -> Option<String> {
     let real = fs::canonicalize(base.join(below)).ok()?;
     let real = real.strip_prefix(base).ok()?.to_str()?;

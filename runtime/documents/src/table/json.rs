@@ -1,4 +1,4 @@
-//! The rows of a JSON array or of JSON Lines. Columns are in the order in which they first occur.
+//! Reads rows from a JSON array or JSON Lines. Columns are ordered by first occurrence.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -45,14 +45,14 @@ pub(super) fn read(name: &str, text: &str) -> Table {
     Ok((header, reader.batches))
 }
 
-/// Reads one cell at a time, so that the limits apply before the memory is taken.
+/// Reads one cell at a time, so that limits apply before memory is allocated.
 #[derive(Default)]
 struct RowReader {
     columns: Vec<Column>,
     positions: BTreeMap<String, usize>,
     cells: Vec<Cell>,
     batches: Batches,
-    /// The reason for which it has stopped the parser.
+    /// The error that aborted deserialization.
     error: Option<UserError>,
 }
 

@@ -1,4 +1,4 @@
-//! The rows of a CSV or TSV file.
+//! Reads rows from a CSV or TSV file.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,10 @@ use super::{COLUMNS_MAX, Table, find_header, has_text, of_grid, too_wide};
 use crate::parse::header::SAMPLE_ROWS;
 use crate::parse::values::{DELIMITERS, declaration, delimiter};
 
-/// The separator of a file with one column. UTF-8 never has this byte.
+/// The separator for a single-column file. This byte never occurs in UTF-8.
 const NONE: u8 = 0xff;
 
-/// A row of this size exceeds the limit of a stored row, however it is quoted.
+/// A row of this size exceeds the limit for a stored row, regardless of its quoting.
 const SCANNED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Copy)]
@@ -68,7 +68,7 @@ pub(super) fn read(name: &str, whole: &str, request: &TableRequest) -> Table {
             request,
         )
     };
-    // Many programs write tabs, or a single column, without any quoting.
+    // Many programs write TSV or single-column files without any quoting.
     let (mut header, batches) = read(true).or_else(|error| {
         let widths = rows(
             text,
@@ -124,7 +124,7 @@ fn rows(text: &str, dialect: Dialect) -> impl Iterator<Item = Result<Vec<Cell>, 
 fn check_size(text: &str, dialect: Dialect) -> Result<(), UserError> {
     let mut cells = 1;
     let mut is_quoted = false;
-    // Quoting starts with a cell, or continues after a doubled mark.
+    // A quotation mark is only special at the start of a cell or inside a quoted one.
     let mut may_quote = true;
     for byte in text.bytes().take(SCANNED_BYTES_MAX) {
         match byte {
@@ -150,7 +150,8 @@ fn check_size(text: &str, dialect: Dialect) -> Result<(), UserError> {
     )))
 }
 
-/// Whether a text starts with exactly these cells. The parser accepts a stray quotation mark, and drops it or joins rows.
+/// Whether `text` starts with exactly these cells. The parser tolerates a stray quotation mark by dropping it or
+/// joining rows, which this detects.
 fn is_written_as(record: &csv::StringRecord, text: &str) -> bool {
     record
         .iter()

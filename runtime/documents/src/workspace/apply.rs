@@ -1,4 +1,5 @@
-//! Applies a workspace's changes to the directory that it was copied from, merged with what people have changed there since.
+//! Applies a workspace's changes to the directory that it was copied from, merging them with any changes made there
+//! since.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,16 +14,16 @@ use super::merge;
 use super::scan::names;
 use super::tree::{Changes, Entry, Kind, Tree};
 
-/// The start of the name under which a file is written before it replaces the old one.
+/// The name prefix of the temporary file that is written before it replaces the old one.
 const UNFINISHED: &str = ".anthill-unfinished";
 
-/// A new file that is written in a directory above its place.
+/// A new file under a temporary name, in the nearest existing directory above its destination.
 struct Staged<'a> {
     path: &'a str,
     temporary: String,
 }
 
-/// Checks every file and writes every new one before it changes any. Returns the number of files changed.
+/// Checks every file and stages all new content before changing anything. Returns the number of files changed.
 pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApplied> {
     let root = Directory::open(root).map_err(|error| NotApplied::Untouched(error.to_string()))?;
     let mut planned = Vec::new();
@@ -31,7 +32,7 @@ pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApp
         let untouched = |problem| NotApplied::Untouched(format!("`{path}`{problem}"));
         let current = match root.parent(&path).and_then(|(parent, name)| parent.read(name)) {
             Ok(entry) => Some(entry),
-            // What is in the way is among the files that the patch removes.
+            // A file or directory that blocks this path is removed by the patch.
             Err(error) if error.kind() == io::ErrorKind::NotFound || base.obstacle(&path).is_some() => None,
             Err(error) => return Err(untouched(format!(": {error}"))),
         };
@@ -57,7 +58,7 @@ pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApp
     });
     if let Err(problem) = staging {
         for file in &staged {
-            // Nothing more can be done about a file that stays.
+            // Cleanup is best effort.
             let _ = root
                 .parent(&file.temporary)
                 .and_then(|(parent, name)| parent.unlink(name));
@@ -75,7 +76,7 @@ pub fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize, NotApp
     Ok(all)
 }
 
-/// Fails if a path is a directory with a file that stays, such as an ignored one.
+/// Fails if `path` is a directory with a file that will not be removed, such as an ignored one.
 fn check_empty(root: &Directory, path: &str, removed: &BTreeSet<Arc<str>>) -> io::Result<()> {
     let Ok(directory) = root.parent(path).and_then(|(parent, name)| parent.child(name)) else {
         return Ok(());
@@ -94,7 +95,7 @@ fn check_empty(root: &Directory, path: &str, removed: &BTreeSet<Arc<str>>) -> io
     Ok(())
 }
 
-/// Returns the deepest directory above a path that exists, with its slash.
+/// Returns the deepest existing directory above `path`, with a trailing slash.
 fn existing_parent<'a>(root: &Directory, path: &'a str) -> &'a str {
     let mut parents = path.rmatch_indices('/').map(|(slash, _)| &path[..=slash]);
     parents
@@ -102,7 +103,7 @@ fn existing_parent<'a>(root: &Directory, path: &'a str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Writes a file with the permissions of the one that it is to replace.
+/// Writes a temporary file with the permissions of the file that it will replace.
 fn write(
     root: &Directory,
     temporary: &str,
@@ -132,7 +133,7 @@ fn put_in_place(root: &Directory, file: &Staged<'_>) -> io::Result<()> {
     let (from, temporary) = root.parent(&file.temporary)?;
     let (parent, name) = root.make_parent(file.path)?;
     renameat(&from.0, temporary, &parent.0, name)?;
-    // Some file systems cannot sync a directory, and the file is in place.
+    // Ignore errors: some file systems cannot sync a directory, and the rename has succeeded.
     let _ = fsync(&parent.0);
     Ok(())
 }

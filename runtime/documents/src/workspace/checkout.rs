@@ -1,4 +1,5 @@
-//! A directory in which programs see a tree. It is kept between commands, so ignored files such as build output stay.
+//! A tree checked out to a directory for programs. The directory persists between commands, which preserves ignored
+//! files such as build output.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,16 +13,16 @@ use super::ignored::IgnoreRules;
 use super::scan::{Seen, keep_moved, look, scan};
 use super::tree::{Changes, Tree};
 
-/// A directory with the state in which it was last written or read.
+/// A directory with a snapshot of its state when it was last written or read.
 pub struct Checkout {
     directory: WorkDirectory,
     seen: Seen,
-    /// The files outside the tree that the last read found changed.
+    /// Files that the last read found changed, but that are excluded from the tree.
     pub private: Vec<Arc<str>>,
 }
 
 impl Checkout {
-    /// Takes an empty directory.
+    /// Creates a checkout in `directory`, which must be empty.
     pub fn new(directory: WorkDirectory) -> Self {
         let seen = Seen::default();
         Self {
@@ -35,7 +36,7 @@ impl Checkout {
         (*self.directory).as_ref()
     }
 
-    /// Writes the files that differ from a tree. After an error, the directory is of no further use.
+    /// Updates the directory to match `tree`. After an error, the directory is unusable.
     pub fn write(mut self, tree: &Tree) -> io::Result<Self> {
         let root = Directory::open(self.path())?;
         let changes = self.seen.tree.changes_to(tree);
@@ -54,7 +55,7 @@ impl Checkout {
         Ok(self)
     }
 
-    /// Returns what has changed since the last write.
+    /// Returns the changes since the last write or read.
     pub fn read(&mut self, rules: &IgnoreRules) -> Result<Changes, String> {
         let mut seen = scan(self.path(), &self.seen, rules, &BTreeSet::new(), &|_, _| true)?;
         keep_moved(self.path(), &self.seen, &mut seen, rules).map_err(|error| error.to_string())?;

@@ -1,6 +1,7 @@
-//! Access to files below a directory that another process may be changing.
+//! Race-free access to files in a directory that another process may be changing.
 //!
-//! Every name is opened relative to its open parent and without following a link, so no link or race leads outside.
+//! Every name is opened relative to its parent's descriptor and without following links, so no link or race can escape
+//! the directory.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -17,10 +18,10 @@ use rustix::io::Errno;
 
 use super::tree::{Entry, Kind, check_file};
 
-/// Flags of every open. Without `NONBLOCK`, a pipe would wait for its other end.
+/// Flags for every open. Without `NONBLOCK`, opening a pipe would wait for its other end.
 const PLAIN: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
 
-/// An open directory.
+/// An open directory descriptor.
 pub(super) struct Directory(pub(super) OwnedFd);
 
 impl Directory {
@@ -37,7 +38,7 @@ impl Directory {
         )?))
     }
 
-    /// Opens the directory that holds a path, and returns it with the path's last name.
+    /// Opens the parent directory of `path`, and returns it with the last component.
     pub(super) fn parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
         self.descend(path, Self::child)
     }
@@ -46,7 +47,8 @@ impl Directory {
     pub(super) fn make_parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
         self.descend(path, |parent, name| {
             parent.child(name).or_else(|_| {
-                // An overlay marks a removed directory with such a device, and one that replaces it with an attribute.
+                // An overlay marks a removed directory with a whiteout device, and its replacement with the opaque
+                // attribute.
                 let was_removed = statat(&parent.0, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|about| {
                     FileType::from_raw_mode(about.st_mode).is_char_device() && about.st_rdev == 0
                 });
@@ -103,7 +105,7 @@ impl Directory {
         Ok(Entry::new(kind, bytes))
     }
 
-    /// Creates a file or a link under a name that is free. Returns the open file.
+    /// Creates a file or a link. Fails if `name` exists. Returns the open file, or `None` for a link.
     pub(super) fn create(&self, name: &str, entry: &Entry) -> io::Result<Option<File>> {
         let mode = match entry.kind {
             Kind::File => 0o666,
@@ -116,7 +118,7 @@ impl Directory {
         Ok(Some(file))
     }
 
-    /// Removes a file or a link, if there is one.
+    /// Removes a file or a link if it exists.
     pub(super) fn unlink(&self, name: &str) -> io::Result<()> {
         match unlinkat(&self.0, name, AtFlags::empty()) {
             Err(Errno::NOENT) => Ok(()),
@@ -124,7 +126,7 @@ impl Directory {
         }
     }
 
-    /// Removes the file at a path, and the directories that this leaves empty.
+    /// Removes a file, and any parent directories that become empty.
     pub(super) fn remove(&self, path: &str) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         parent.unlink(name)?;

@@ -1,4 +1,4 @@
-//! Which files git ignores in a project, and which ones a workspace leaves out whatever git says.
+//! Ignore rules for a workspace: git's rules, plus names that are always excluded.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,6 @@ use rustix::fs::{AtFlags, statat};
 use super::disk::Directory;
 use super::tree::{Entry, Tree};
 
-/// The name of a file with ignore rules.
 pub const IGNORE_FILE: &str = ".gitignore";
 
 /// Credentials, version control data and anthill's own directories.
@@ -46,20 +45,22 @@ const GENERATED: [&str; 7] = [
 /// The rules that apply in one directory of a project.
 #[derive(Clone, Default)]
 pub struct IgnoreRules {
-    /// The project's path in its repository, with a final slash.
+    /// The project's path in its repository, with a trailing slash.
     project: Arc<str>,
-    /// Files of rules by rising precedence, each with the length of its directory's path in the repository.
+    /// Ignore files in ascending precedence, each with the length of its directory's path in the repository.
     files: Vec<(usize, Arc<Gitignore>)>,
-    /// Whether the directory itself is ignored. No rule can then include what is in it.
+    /// Whether the directory itself is ignored. If so, no rule can include its contents again.
     pub(super) ignores_all: bool,
-    /// The input and its stored copy, for the files of rules that the copy lacks, such as those that ignore themselves.
+    /// The input directory and its stored copy, used to read ignore files that the copy lacks, such as ones that ignore
+    /// themselves.
     input: Option<(Arc<Directory>, Arc<Tree>)>,
-    /// For a copy, the rules outside its root.
+    /// For a working copy, the rules from outside its root.
     outer: Option<Arc<Self>>,
 }
 
 impl IgnoreRules {
-    /// Reads the rules that a directory inherits from its repository and its user. One that they ignore is a project of its own.
+    /// Reads the rules that a directory inherits from its repository and the user's git configuration. A directory that
+    /// they ignore is treated as a separate project, and inherits none.
     pub fn around(directory: &Path) -> Self {
         let Some(root) = repository(directory) else {
             return Self::default();
@@ -95,7 +96,7 @@ impl IgnoreRules {
         rules
     }
 
-    /// Makes them the rules of a copy of this input, which started as `base`.
+    /// Adapts the rules to a working copy of `input` that started as `base`.
     #[must_use]
     pub fn of_copy(mut self, input: &Path, base: Arc<Tree>) -> Self {
         self.input = Directory::open(input).ok().map(|input| (Arc::new(input), base));
@@ -107,7 +108,7 @@ impl IgnoreRules {
         self.input.as_ref().map(|(input, _)| &**input)
     }
 
-    /// Returns the rules inside the root or a subdirectory, given its path with a final slash and its own file of rules.
+    /// Returns the rules inside the root or a subdirectory, given its path with a trailing slash and its ignore file.
     pub(super) fn enter(&self, prefix: &str, own: Option<Arc<Entry>>) -> Self {
         let mut inner = self.clone();
         inner.ignores_all = prefix
@@ -147,7 +148,8 @@ impl IgnoreRules {
             || !is_directory && self.was_ignored(&path[self.project.len()..])
     }
 
-    /// Whether the input has an ignored file at this path. It stays ignored if the rules change, since a patch cannot create it.
+    /// Whether the input has an ignored file at `path`. It remains ignored if the rules change, because a patch cannot
+    /// create a file that already exists.
     pub(super) fn was_ignored(&self, path: &str) -> bool {
         self.input
             .as_ref()
@@ -159,7 +161,7 @@ impl IgnoreRules {
             })
     }
 
-    /// Whether a new file of a tree would be ignored.
+    /// Whether a new file at `path` in `tree` would be ignored.
     pub fn would_ignore(&self, tree: &Tree, path: &str) -> bool {
         let prefixes = std::iter::once("").chain(path.match_indices('/').map(|(slash, _)| &path[..=slash]));
         let enter = |rules: Self, prefix| {
@@ -169,12 +171,12 @@ impl IgnoreRules {
     }
 }
 
-/// Whether no agent may see a file or directory of this name.
+/// Whether a file or directory with this name must be hidden from agents.
 pub(super) fn is_private(name: &str) -> bool {
     PRIVATE.contains(&name) || name.starts_with(".env.") && name != ".env.example"
 }
 
-/// Returns the files that git tracks in a directory, and the directories that hold them.
+/// Returns the files that git tracks in a directory, and their parent directories.
 pub fn tracked(directory: &Path) -> BTreeSet<String> {
     let listing = repository(directory).and_then(|_| {
         let listing = git(directory, &["ls-files", "-z", "--recurse-submodules"]);
@@ -198,7 +200,8 @@ fn repository(directory: &Path) -> Option<&Path> {
     directory.ancestors().find(|root| root.join(".git").exists())
 }
 
-/// Returns the output of a git command. It runs outside the sandbox, so the repository's configuration may start no program.
+/// Runs git and returns its output. It runs outside the sandbox, so the repository's configuration must not be able to
+/// start programs.
 fn git(directory: &Path, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
     command
@@ -207,7 +210,7 @@ fn git(directory: &Path, arguments: &[&str]) -> Option<String> {
         .args(["-c", "core.fsmonitor="])
         .args(arguments)
         .env("GIT_ALLOW_PROTOCOL", "");
-    // These are set in a hook, which may belong to another repository.
+    // Git sets these for hooks, and they may refer to another repository.
     for name in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
         command.env_remove(name);
     }
@@ -215,7 +218,7 @@ fn git(directory: &Path, arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Compiles a file of rules. Like git, it skips invalid lines and gives braces no meaning.
+/// Compiles an ignore file. Like git, it skips invalid lines and treats braces literally.
 fn compile(file: &[u8]) -> Gitignore {
     let mut builder = GitignoreBuilder::new(".");
     for line in String::from_utf8_lossy(file)

@@ -1,6 +1,8 @@
-//! The part of the input that shows through a copy: ignored files and empty directories, which no tree holds.
+//! Selects the parts of the input that are visible through a working copy's overlay: ignored files and empty
+//! directories, which a tree does not contain.
 //!
-//! Everything else is masked, including the files that the copy has: an agent may delete them, and the user may change them.
+//! Everything else is masked, including the files that the copy has, because an agent may delete them and the user may
+//! change them.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,38 +18,39 @@ use super::disk::Directory;
 use super::ignored::{IGNORE_FILE, IgnoreRules, PRIVATE, is_private};
 use super::tree::{DEPTH_MAX, Kind, Tree};
 
-/// The directories of a project's root that hold its installed dependencies.
+/// Directories in a project's root that hold its installed dependencies.
 const DEPENDENCIES: [&str; 2] = [".venv", "node_modules"];
 
-/// The usual names of build output. It predates the change, so a check that found it could pass on the old code.
+/// Common names of build output directories. They are hidden from checks, which could otherwise pass on output built
+/// from the old code.
 const BUILT: [&str; 7] = [".next", "_build", "bin", "build", "dist", "lib", "out"];
 
-/// Most entries within ignored directories that are checked for changes before each command.
+/// Maximum number of entries in ignored directories that are checked for changes before each command.
 const WATCHED_MAX: usize = 20_000;
 
-/// The largest ignored file that is copied where no view can be made.
+/// Maximum size of an ignored file that is copied if no sandbox view is available.
 const COPIED_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A job's input, as all copies of it know it.
+/// The state of a job's input that all its working copies share.
 pub struct Project {
     pub commands: Commands,
     pub base: Arc<Tree>,
     pub rules: IgnoreRules,
-    /// Done once the log says that its programs have no view.
+    /// Ensures that the warning about a missing sandbox view is logged only once.
     pub warning: Once,
 }
 
-/// What a program may see of the input. Paths are relative to it.
+/// The parts of the input that a program may see. Paths are relative to the input.
 #[derive(Default)]
 pub struct Mask {
     input: PathBuf,
-    /// The directories of dependencies, including virtual environments of any name.
+    /// Dependency directories, including virtual environments of any name.
     installed: Vec<PathBuf>,
     is_for_check: bool,
-    /// The outermost entries that show through.
+    /// The outermost visible entries.
     shown: Vec<PathBuf>,
     hidden: Vec<PathBuf>,
-    /// The files and directories whose changes would show through, with the times of their last changes.
+    /// Files and directories whose changes would be visible, with their last change times.
     watched: Vec<(PathBuf, Option<(i64, i64)>)>,
 }
 
@@ -79,7 +82,7 @@ impl Project {
 }
 
 impl Mask {
-    /// Examines the input for a program with this `may.read`.
+    /// Computes the mask for a program whose `may.read` paths are `granted`.
     pub fn new(project: &Project, granted: &[PathBuf], is_for_check: bool) -> Self {
         let mut mask = Self {
             is_for_check,
@@ -109,7 +112,7 @@ impl Mask {
             {
                 mask.shown.clear();
             }
-            // The user may create these while a command runs.
+            // Hide these in advance, because the user may create them while a command runs.
             let private = PRIVATE
                 .into_iter()
                 .chain([".env.local"])
@@ -119,7 +122,7 @@ impl Mask {
         mask
     }
 
-    /// Sorts the entries of a directory into shown and hidden ones. In a closed directory, only what is granted shows.
+    /// Classifies a directory's entries as visible or hidden. If `is_closed`, only granted paths are visible.
     fn walk(
         &mut self,
         project: &Project,
@@ -198,17 +201,17 @@ impl Mask {
         Ok(())
     }
 
-    /// Whether what shows through has changed in the input.
+    /// Whether a watched part of the input has changed.
     pub fn is_outdated(&self) -> bool {
         self.watched.iter().any(|(path, time)| changed(path) != *time)
     }
 
-    /// Writes the mask as a layer of an overlay. Returns `false` instead if nothing shows through.
+    /// Writes the mask as an overlay layer. Returns `false` without writing if nothing is visible.
     pub fn write(&self, layer: &Path) -> io::Result<bool> {
         if self.shown.is_empty() {
             return Ok(false);
         }
-        // A user namespace maps one user and one group, and an overlay cannot copy the files of others.
+        // A user namespace maps only one user and one group, so the overlay cannot copy up files that others own.
         let own = (geteuid().as_raw(), getegid().as_raw());
         let is_shared = |path: &PathBuf| {
             path.symlink_metadata()
@@ -233,7 +236,7 @@ impl Mask {
         fs::create_dir(layer)?;
         let mut last: Option<PathBuf> = None;
         for path in self.hidden.iter().map(|path| layer.join(path)) {
-            // A link costs less than a new node.
+            // A hard link is cheaper than a new device node.
             if last.is_none_or(|last| fs::hard_link(last, &path).is_err()) {
                 fs::create_dir_all(path.parent().unwrap_or(layer))?;
                 whiteout(&path)?;
@@ -243,8 +246,8 @@ impl Mask {
         Ok(true)
     }
 
-    /// Gives the unchanged files of a new copy the modes and times that they have in the input, so that its build output stays
-    /// valid, and makes the other files newer than that output.
+    /// Gives the unchanged files of a new copy their modes and times from the input, so that existing build output
+    /// remains valid. Marks changed files as newer than that output.
     pub fn set_times(&self, tree: &Tree, copy: &Path, is_new: bool) {
         let Some(input) = Directory::open(&self.input)
             .ok()
@@ -290,10 +293,10 @@ impl Mask {
         self.installed.iter().any(|root| path.starts_with(root))
     }
 
-    /// Puts what it can into a new copy that has no view: links to the dependencies, and small files.
+    /// Fallback for a new copy without a sandbox view: links the dependency directories and copies small ignored files.
     pub fn fill(&self, project: &Project, copy: &Path) -> io::Result<()> {
         for installed in project.dependencies() {
-            // The copy has this name if git tracks it.
+            // The name already exists in the copy if git tracks it.
             let _ = symlink(&installed, copy.join(installed.file_name().unwrap_or_default()));
         }
         let copy = Directory::open(copy)?;
@@ -308,7 +311,7 @@ impl Mask {
             .filter(is_small)
             .filter(|path| project.rules.would_ignore(&project.base, path))
         {
-            // Its directory may be gone from the copy.
+            // The parent directory may have been removed from the copy.
             let _ = copy
                 .parent(path)
                 .and_then(|(parent, name)| parent.create(name, &*Directory::open(&self.input)?.read(path)?));

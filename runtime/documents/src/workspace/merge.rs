@@ -1,4 +1,4 @@
-//! Three-way merges of trees, line by line. A conflict is reported and never guessed.
+//! Line-based three-way merges of trees. Conflicts are reported, never resolved by guessing.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use similar::TextMerge;
 
 use super::tree::{Entry, Kind, Tree, encode};
 
-/// Puts the changes from `base` to `own` on top of `newest`.
+/// Applies the changes from `base` to `own` on top of `newest`.
 pub fn rebase(base: &Tree, own: &Tree, newest: &Tree) -> Rebased {
     let mut merged = newest.clone();
     let mut conflicts = Vec::new();
     let mut changes = Vec::from_iter(base.changes_to(own));
-    // A removal may make room for a directory of the same name.
+    // Apply removals first, because a directory may replace a file of the same name.
     changes.sort_by_key(|(_, entry)| entry.is_some());
     for (path, entry) in changes {
         let entry = file(base.0.get(&path), newest.0.get(&path), entry.as_ref());
@@ -41,7 +41,7 @@ pub(super) fn file(
     let [Some(base), Some(newest), Some(own)] = [base, newest, own].map(|entry| entry.filter(is_text)) else {
         return Err(String::new());
     };
-    // Each byte becomes one character, so text in any encoding keeps its bytes.
+    // Map each byte to one character, which preserves text in any encoding.
     let texts: [String; 3] =
         [base, newest, own].map(|entry| entry.bytes.iter().copied().map(char::from).collect());
     let merge = TextMerge::from_lines(&texts[0], &texts[1], &texts[2]);

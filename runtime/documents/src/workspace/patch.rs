@@ -1,4 +1,4 @@
-//! The difference between two trees, in the format of `git diff --binary`.
+//! Formats the difference between two trees like `git diff --binary`.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -10,7 +10,6 @@ use similar::{Algorithm, ChangeTag, capture_diff_slices, group_diff_ops};
 
 use super::tree::{Changes, Entry, Kind, Tree};
 
-/// Number of unchanged lines around a change.
 const CONTEXT_LINES: usize = 3;
 
 /// Maximum number of bytes that a line of a binary patch encodes.
@@ -20,7 +19,7 @@ const BINARY_LINE_BYTES: usize = 52;
 const DIGITS: &[u8; 85] =
     b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz!#$%&()*+-;<=>?@^_`{|}~";
 
-/// Returns the patch that makes these changes to `base`.
+/// Returns the patch that applies `changes` to `base`.
 pub fn patch(base: &Tree, changes: &Changes) -> Vec<u8> {
     let mut out = Vec::new();
     for (path, new) in changes {
@@ -67,7 +66,7 @@ fn file(out: &mut Vec<u8>, path: &str, old: Option<&Entry>, new: Option<&Entry>)
     hunks(out, before, after)
 }
 
-/// Writes the changed lines. Only LF ends a line for git, and the bytes need not be UTF-8.
+/// Writes the hunks of a text diff. For git, only LF ends a line, and the bytes need not be UTF-8.
 fn hunks(out: &mut Vec<u8>, before: &[u8], after: &[u8]) -> io::Result<()> {
     let [old, new]: [Vec<&[u8]>; 2] =
         [before, after].map(|bytes| bytes.split_inclusive(|byte| *byte == b'\n').collect());
@@ -100,7 +99,7 @@ fn hunks(out: &mut Vec<u8>, before: &[u8], after: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes a whole binary file: compressed, in lines of base 85 that start with a letter for their length.
+/// Writes a whole binary file, compressed and in base 85. Each line starts with a letter that encodes its length.
 fn literal(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
     writeln!(out, "literal {}", bytes.len())?;
     let mut compressed = ZlibEncoder::new(Vec::new(), Compression::fast());
@@ -122,7 +121,7 @@ fn literal(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
     writeln!(out)
 }
 
-/// Returns git's name for a file's content. Git requires it in a binary patch.
+/// Returns the git object id of a file's content, which a binary patch requires.
 fn object_id(entry: Option<&Entry>) -> String {
     let Some(entry) = entry else { return "0".repeat(40) };
     let object = [format!("blob {}\0", entry.bytes.len()).as_bytes(), &entry.bytes].concat();
@@ -143,7 +142,7 @@ const fn mode(entry: &Entry) -> &'static str {
     }
 }
 
-/// Returns a path for a header, in C's quoting if it would be ambiguous.
+/// Formats a path for a header, with C-style quoting if it would be ambiguous.
 fn quoted(side: &str, path: &str) -> String {
     let is_escaped = |letter: char| letter.is_ascii_control() || "\"\\".contains(letter);
     if !path.contains(is_escaped) && !path.contains(' ') {

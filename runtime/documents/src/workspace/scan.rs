@@ -11,44 +11,44 @@ use super::disk::Directory;
 use super::ignored::{IGNORE_FILE, IgnoreRules, is_private};
 use super::tree::{DEPTH_MAX, Tree, check_totals, is_git};
 
-/// The number of names from which two threads share a directory.
+/// Minimum number of entries for a directory to be split between two threads.
 const SHARED_NAMES_MIN: usize = 32;
 
-/// Most names that are searched for files that have moved.
+/// Maximum number of entries that are searched for moved files.
 const SEARCHED_MAX: usize = 200_000;
 
-/// The metadata by which an unchanged file is recognized without reading it.
+/// Metadata that identifies an unchanged file without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
-    /// The time of the last change to the inode, in nanoseconds. No program can set it.
+    /// The inode's change time in nanoseconds. Unlike the modification time, programs cannot set it.
     changed: i128,
     inode: i128,
     length: i128,
 }
 
-/// A tree as it was last seen in a directory.
+/// A directory's tree and file metadata, as last scanned or written.
 #[derive(Default)]
 pub struct Seen {
     pub tree: Tree,
     pub(super) stamps: HashMap<Arc<str>, Stamp>,
-    /// The files that were left out because they are named like credentials, or are changed but ignored.
+    /// Files that are excluded because they are named like credentials, or are changed but ignored.
     pub(super) private: HashMap<Arc<str>, Stamp>,
 }
 
-/// A scan in progress.
 struct Scan<'a> {
     before: &'a Seen,
-    /// The latest time among its stamps. Clocks of file systems are coarse, so a file of that time may have changed unnoticed.
+    /// The latest change time in `before`. File system clocks are coarse, so a file with this time may have changed
+    /// unnoticed.
     latest: i128,
     takes: &'a (dyn Fn(&str, FileType) -> bool + Sync),
     tracked: &'a BTreeSet<String>,
     found: Seen,
     bytes: usize,
-    /// Whether a second thread has a part of it.
+    /// Whether the scan is already split between two threads.
     is_shared: bool,
 }
 
-/// Reads the files below `root` that `takes` accepts. Those that have not changed since `before` are not read again.
+/// Reads the files below `root` that `takes` accepts. Files that are unchanged since `before` are not read again.
 pub fn scan(
     root: &Path,
     before: &Seen,
@@ -75,7 +75,8 @@ pub fn scan(
     Ok(scan.found)
 }
 
-/// Adds the ignored files to `after` that are files which `before` had elsewhere. Otherwise such a move would be a deletion.
+/// Adds files to `after` that have moved to an ignored path since `before`. Otherwise such a move would look like a
+/// deletion.
 pub(super) fn keep_moved(
     root: &Path,
     before: &Seen,
@@ -87,7 +88,7 @@ pub(super) fn keep_moved(
     if gone.is_empty() {
         return Ok(());
     }
-    // What has moved to a place that is not ignored is found already.
+    // Files that moved to a path that is not ignored have already been found.
     let inodes: BTreeSet<i128> = after.stamps.values().map(|stamp| stamp.inode).collect();
     gone.retain(|path| {
         !inodes.contains(&before.stamps[*path].inode)
@@ -136,7 +137,7 @@ pub(super) fn keep_moved(
                     new.zip(before.tree.0.get(*old))
                         .is_some_and(|(new, old)| new.bytes.starts_with(&old.bytes))
                 };
-                // An overlay copies a file of the input when it is changed, maybe to an inode that has just become free.
+                // An overlay copies up an input file when it is changed, possibly to an inode that was just freed.
                 if let Some(input) = input {
                     return is_renamed
                         && known.length == stamp.length
@@ -156,7 +157,7 @@ pub(super) fn keep_moved(
     Ok(())
 }
 
-/// Returns the type and the stamp of a name, without following a link.
+/// Returns the type and stamp of a directory entry, without following a link.
 pub(super) fn look(directory: &Directory, name: &str) -> io::Result<(FileType, Stamp)> {
     let about = statat(&directory.0, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let stamp = Stamp {
@@ -168,7 +169,7 @@ pub(super) fn look(directory: &Directory, name: &str) -> io::Result<(FileType, S
 }
 
 impl Scan<'_> {
-    /// Scans a directory whose path, with its slash, is `prefix`.
+    /// Scans a directory. `prefix` is its path with a trailing slash.
     fn directory(&mut self, directory: &Directory, prefix: &str, outer: &IgnoreRules) -> Result<(), String> {
         if prefix.matches('/').count() > DEPTH_MAX {
             return Err(format!("`{prefix}` is more than {DEPTH_MAX} directories deep"));
@@ -258,7 +259,7 @@ impl Scan<'_> {
     }
 }
 
-/// Returns the names in a directory that are UTF-8.
+/// Returns the names in a directory, skipping any that are not UTF-8.
 pub(super) fn names(directory: &Directory) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(&directory.0)? {

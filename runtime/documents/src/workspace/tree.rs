@@ -1,4 +1,4 @@
-//! A tree of files in memory, and the stored form of changes to one.
+//! An in-memory file tree, and the storage format for changes to it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,22 +16,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::sniff::sniff;
 
-/// Maximum number of files.
+/// Maximum number of files in a tree.
 pub const FILES_MAX: usize = 50_000;
 
-/// Maximum size of all files.
+/// Maximum total size of a tree's files.
 pub const BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Maximum size of one file.
 pub const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Maximum number of directories above a file.
+/// Maximum number of directories in a file's path.
 pub const DEPTH_MAX: usize = 64;
 
-/// Size from which a blob of a stored copy may end, and size at which it must.
+/// The size at which a blob of a stored tree may end, and the size at which it must.
 const PACK_BYTES: [usize; 2] = [1024 * 1024, 8 * 1024 * 1024];
 
-/// The kinds of files that git knows.
+/// The file types that git distinguishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -41,7 +40,7 @@ pub enum Kind {
     Link,
 }
 
-/// One file. The bytes of a link are its target.
+/// A file in a tree. For a link, `bytes` is its target.
 #[derive(Debug)]
 pub struct Entry {
     pub kind: Kind,
@@ -49,14 +48,14 @@ pub struct Entry {
     encoding: OnceLock<Result<Encoding, SkipReason>>,
 }
 
-/// Files by their slash-separated paths. Copies share their entries.
+/// Files by their slash-separated paths. Clones share their entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tree(pub BTreeMap<Arc<str>, Arc<Entry>>);
 
-/// New states of files; `None` for one that was removed.
+/// The new state of each changed file, or `None` if it was removed.
 pub type Changes = BTreeMap<Arc<str>, Option<Arc<Entry>>>;
 
-/// A file in a blob, which is a JSON object of these by path.
+/// The stored form of a file. A blob is a JSON object that maps paths to these.
 #[derive(Serialize, Deserialize)]
 struct Stored<'a> {
     kind: Kind,
@@ -83,7 +82,8 @@ impl Entry {
         })
     }
 
-    /// Creates a new file. A script is executable, because `write_file` takes no mode.
+    /// Creates the entry for a new file. It is executable if it starts with a shebang, because `write_file` takes no
+    /// mode.
     pub fn created(bytes: Vec<u8>) -> Arc<Self> {
         let kind = if bytes.starts_with(b"#!") {
             Kind::Executable
@@ -93,7 +93,7 @@ impl Entry {
         Self::new(kind, bytes)
     }
 
-    /// Returns its encoding, or why it is not text.
+    /// Returns the file's encoding, or the reason that it is not text.
     pub fn encoding(&self) -> Result<Encoding, SkipReason> {
         *self.encoding.get_or_init(|| match self.kind {
             Kind::Link => Err(SkipReason::SymbolicLink),
@@ -104,7 +104,7 @@ impl Entry {
 }
 
 impl Tree {
-    /// Returns the changes that lead from this tree to another.
+    /// Returns the changes that turn this tree into `other`.
     pub fn changes_to(&self, other: &Self) -> Changes {
         let mut changes = Changes::new();
         let mut old = self.0.iter().peekable();
@@ -132,7 +132,7 @@ impl Tree {
         }
     }
 
-    /// Returns this tree with stored changes applied in order.
+    /// Returns a copy of this tree with the stored changes applied in order.
     pub fn with(&self, blobs: &[Blob]) -> Result<Self, AgentFailure> {
         let mut tree = self.clone();
         for blob in blobs {
@@ -142,7 +142,8 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Returns the whole tree as blobs. They end at paths chosen by hash, so that copies of a changed project share most of them.
+    /// Encodes the whole tree as blobs. Their boundaries are chosen by path hash, so that different versions of a
+    /// project share most blobs.
     pub fn packs(&self) -> Vec<Blob> {
         let mut packs = Vec::new();
         let mut pack = Changes::new();
@@ -160,7 +161,7 @@ impl Tree {
         packs
     }
 
-    /// Whether a path is a directory that holds files.
+    /// Whether `path` is a directory that contains files.
     pub fn has_directory(&self, path: &str) -> bool {
         let prefix = format!("{path}/");
         let mut later = self
@@ -169,7 +170,7 @@ impl Tree {
         later.next().is_some_and(|(other, _)| other.starts_with(&prefix))
     }
 
-    /// Returns why no file can be created at a path, if that is so.
+    /// Returns the reason that a file cannot be created at `path`, if any.
     pub fn obstacle(&self, path: &str) -> Option<String> {
         let mut parents = path.match_indices('/').map(|(end, _)| &path[..end]);
         match parents.find(|parent| self.0.contains_key(*parent)) {
@@ -206,7 +207,8 @@ pub fn check_file(path: &str, bytes: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a name may be that of git's directory on some file system. A file written there could run on the user's machine.
+/// Whether a name could refer to `.git` on some file system. A file written there could be executed on the user's
+/// machine.
 pub fn is_git(name: &str) -> bool {
     if !name.contains(['g', 'G']) {
         return false;
@@ -217,7 +219,7 @@ pub fn is_git(name: &str) -> bool {
     name.eq_ignore_ascii_case(".git") || name.eq_ignore_ascii_case("git~1")
 }
 
-/// Returns the stored form of changes, unless there are none.
+/// Encodes changes as a blob. Returns `None` if there are none.
 pub fn encode(changes: &Changes) -> Option<Blob> {
     let files = changes.iter().map(|(path, entry)| {
         let stored = entry.as_ref().map(|entry| {
@@ -252,7 +254,7 @@ fn decode(blob: &Blob) -> Result<Changes, Box<dyn std::error::Error>> {
     changes.collect()
 }
 
-/// The files as plain text for the tools that read. Nothing is parsed, so there are no passages.
+/// Exposes the files as plain text to the read-only tools. Nothing is parsed, so there are no passages.
 impl Sources for Tree {
     fn list(&self) -> Result<Listing, SourceError> {
         let mut listing = Listing::default();

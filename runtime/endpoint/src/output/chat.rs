@@ -1,4 +1,4 @@
-//! Responses of chat completions.
+//! Responses in the Chat Completions protocol.
 
 use anthill_contracts::ports::model::{Delivery, StopReason};
 use serde::de::IgnoredAny;
@@ -92,7 +92,7 @@ pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
     writer.events += &event("", "[DONE]");
 }
 
-/// A tool call of a stream.
+/// A tool call that arrives in pieces.
 #[derive(Debug, Default)]
 pub(super) struct StreamedCall {
     index: u64,
@@ -101,7 +101,7 @@ pub(super) struct StreamedCall {
     arguments: String,
 }
 
-/// Returns the index of the call that a piece of a stream belongs to. `calls` ends with the call of the previous piece.
+/// Returns the index of the call that a streamed piece belongs to. `calls` ends with the call of the previous piece.
 fn index_of(piece: &Object, calls: &mut Vec<StreamedCall>) -> u64 {
     let id = piece.text("id");
     let function = piece.object("function");
@@ -133,7 +133,7 @@ fn index_of(piece: &Object, calls: &mut Vec<StreamedCall>) -> u64 {
     calls.push_mut(call).index
 }
 
-/// Returns the fields of a tool call that a server may have omitted.
+/// Returns defaults for the fields of a tool call that a server may have omitted.
 fn call_defaults(response_id: &str, place: usize) -> Object {
     object! { "id" => format!("call_{response_id}_{place}"), "type" => "function" }
 }
@@ -204,7 +204,7 @@ pub(super) fn gather(gatherer: &mut Gatherer, chunk: &Object) -> Stage {
         return Stage::Whole;
     }
     for (name, value) in chunk.fields() {
-        // Azure begins with a chunk whose id and model are empty.
+        // Azure's first chunk has an empty id and model.
         let is_known = gatherer
             .head
             .get(name)

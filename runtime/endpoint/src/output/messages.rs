@@ -1,4 +1,4 @@
-//! Responses of Anthropic's Messages.
+//! Responses in Anthropic's Messages protocol.
 
 use anthill_contracts::ports::model::{Delivery, StopReason};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Responses of the Responses API.
+//! Responses in the Responses protocol.
 
 use anthill_contracts::ports::model::{RawRequest, StopReason};
 
@@ -33,7 +33,7 @@ fn head(request: &RawRequest) -> Object {
     .with("tools", &tools.collect::<Vec<_>>())
 }
 
-/// Returns the id of an item of a response that anthill writes.
+/// Returns the id for an item of a response that anthill generates.
 fn item_id(request: &RawRequest, kind: &str, index: usize) -> String {
     let id = &request.delivery.id;
     format!("{kind}_{}_{index}", id.strip_prefix("resp_").unwrap_or(id))
@@ -224,7 +224,8 @@ pub(super) fn gather(gatherer: &mut Gatherer, event: &Object) -> Stage {
     }
 }
 
-/// Some servers leave the items out of their last event.
+/// Returns the complete response. Some servers omit the items from their last event, and the streamed items are then
+/// used.
 pub(super) fn gathered(gatherer: Gatherer) -> Object {
     if gatherer
         .head

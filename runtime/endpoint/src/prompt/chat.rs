@@ -1,4 +1,4 @@
-//! Requests of chat completions.
+//! Requests in the Chat Completions protocol.
 
 use anthill_contracts::ports::model::ModelApi;
 
@@ -54,7 +54,7 @@ fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
     parts.extend(message.take("refusal")?.map(Part::Text));
     if message.text("role") == "tool" {
         message.remove("role");
-        // It repeats the name of the call.
+        // This field only repeats the name of the call.
         message.remove("name");
         prompt
             .items
@@ -104,7 +104,7 @@ pub(super) fn write(prompt: &Prompt) -> Read<Object> {
         messages.push(object! { "role" => "system", "content" => system });
     }
     for item in items {
-        // One turn of the model is one message.
+        // Merge the items of one assistant turn into one message.
         let turn = messages.pop_if(|last: &mut Object| {
             matches!(item, Item::Call(_) | Item::Message(Role::Assistant, _))
                 && last.text("role") == "assistant"

@@ -1,4 +1,4 @@
-//! Requests of Anthropic's Messages.
+//! Requests in Anthropic's Messages protocol.
 
 use anthill_contracts::ports::model::ModelApi;
 use serde_json::value::RawValue;
@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use super::{Choice, Item, Part, Prompt, Role, SETTINGS, ToolUse, inline, no_equivalent, text_of};
 use crate::json::{Object, Raw, Read, object, raw};
 
-/// How deep a schema is searched for objects.
+/// Maximum depth to which a schema is searched for objects.
 const SCHEMA_DEPTH_MAX: usize = 32;
 
 pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
@@ -49,7 +49,7 @@ pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
     format.map_or(Ok(()), |format| prompt.set_format(format.with("name", "answer")))
 }
 
-/// Reads a message as the items that its blocks stand for, in their order.
+/// Converts a message's blocks into items, in order.
 fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
     let role = Role::read(&mut message)?;
     let blocks = match message.take::<Raw>("content")? {
@@ -67,7 +67,7 @@ fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
             }),
             "tool_result" => {
                 let mut parts = prompt.content(block.remove("content"), read_part)?;
-                // No other protocol has a field for it.
+                // No other protocol has an `is_error` field.
                 if block.take("is_error")? == Some(true) {
                     parts.insert(0, Part::Text("The tool failed:".to_owned()));
                 }
@@ -122,7 +122,8 @@ fn refused<T>(name: &str) -> Read<T> {
     Err(no_equivalent(name, ModelApi::Messages))
 }
 
-/// Returns the system prompt and the messages. Roles alternate here, and instructions have one place, wherever they stood.
+/// Returns the system prompt and the messages. This API has one system prompt and alternating roles, so all
+/// instructions are joined, and so are consecutive messages of one role.
 fn conversation(prompt: &mut Prompt) -> Read<(Option<String>, Vec<Object>)> {
     let mut systems = Vec::new();
     let mut turns: Vec<(Role, Vec<Object>)> = Vec::new();
@@ -166,7 +167,7 @@ fn conversation(prompt: &mut Prompt) -> Read<(Option<String>, Vec<Object>)> {
     }
     prompt.ignored.extend(has_detail.then(|| "detail".to_owned()));
     let mut system = Some(systems.join("\n\n")).filter(|system| !system.is_empty());
-    // A request needs a message.
+    // A request needs at least one message.
     if let Some(text) = system.take_if(|_| turns.is_empty()) {
         turns.push((Role::User, vec![object! { "type" => "text", "text" => text }]));
     }
@@ -214,7 +215,7 @@ pub(super) fn write(prompt: &mut Prompt) -> Read<Object> {
     Ok(body)
 }
 
-/// Returns an id with the characters that this API accepts.
+/// Replaces the characters of an id that this API does not accept.
 fn call_id(id: &str) -> String {
     id.replace(
         |letter: char| !letter.is_ascii_alphanumeric() && letter != '-',
@@ -222,7 +223,7 @@ fn call_id(id: &str) -> String {
     )
 }
 
-/// Blank text is left out, because this API rejects it.
+/// Returns `None` for blank text, which this API rejects.
 fn write_part(part: &Part) -> Option<Object> {
     let source = |url: &str| match inline(url) {
         Some((kind, data)) => object! { "type" => "base64", "media_type" => kind, "data" => data },
@@ -238,7 +239,8 @@ fn write_part(part: &Part) -> Option<Object> {
     })
 }
 
-/// Returns a schema whose objects forbid further properties, as this API requires. Whatever fits it also fits the original.
+/// Returns a schema whose objects forbid additional properties, as this API requires. Any value that matches it also
+/// matches the original.
 fn closed(schema: &RawValue, depth: usize) -> Raw {
     let Some(mut object) = serde_json::from_str::<Object>(schema.get())
         .ok()

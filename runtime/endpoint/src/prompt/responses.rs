@@ -1,4 +1,4 @@
-//! Requests of Responses.
+//! Requests in the Responses protocol.
 
 use std::collections::BTreeSet;
 

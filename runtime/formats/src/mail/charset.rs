@@ -4,7 +4,7 @@ use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::Encoding;
 use mail_parser::decoders::charsets::map::charset_decoder;
 
-/// Bytes that detection looks at.
+/// Size of the sample for charset detection.
 const DETECTED_BYTES: usize = 64 * 1024;
 
 pub(super) fn decode(bytes: &[u8], label: Option<&str>) -> String {
@@ -75,7 +75,8 @@ fn bytes_without(bytes: &[u8], marker: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Decodes a 7-bit form of a double-byte encoding, in which markers replace the high bit. Browsers' libraries omit these.
+/// Decodes a 7-bit form of a double-byte encoding, in which markers replace the high bit. Browser encoding libraries
+/// omit these.
 fn shifted(mut rest: &[u8], [enter, leave]: [&[u8]; 2], encoding: &'static Encoding) -> String {
     let mut bytes = Vec::new();
     let mut is_shifted = false;

@@ -1,4 +1,5 @@
-//! The headings, paragraphs and tables of an HTML body. Mail often uses tables for layout; those only yield their content.
+//! Extracts the headings, paragraphs and tables of an HTML body. Layout tables, which are common in email, yield only
+//! their content.
 
 use html5gum::{DefaultEmitter, StartTag, Token, Tokenizer};
 
@@ -35,7 +36,7 @@ struct Table {
     /// The blocks before the table, in the enclosing cell or body.
     before: Vec<Block>,
     rows: Vec<Vec<Cell>>,
-    /// For each column, the further rows that a cell above covers.
+    /// For each column, the number of further rows that a cell above spans.
     covered: Vec<usize>,
     /// The columns and rows that the open cell spans.
     open_cell: Option<(usize, usize)>,
@@ -51,7 +52,7 @@ struct Reader {
     is_preformatted: bool,
     /// The open element whose content is not shown.
     hidden: Option<String>,
-    /// The open element that raises its content or strikes it through.
+    /// The open superscript or strikethrough element.
     effect: Option<String>,
     tables: Vec<Table>,
     budget: Budget,

@@ -24,7 +24,7 @@ pub(super) fn unflowed(content: &str, space: &str) -> String {
     text
 }
 
-/// Writes paragraphs and Markdown tables. A quoted paragraph keeps the quotation marks of its first line only.
+/// Writes paragraphs and Markdown tables. A quoted paragraph keeps only the `>` markers of its first line.
 pub(super) fn write(content: &str, text: &mut Text) -> Result<()> {
     let lines: Vec<(&str, &str)> = content.lines().map(split_quote).collect();
     let depth = |marks: &str| marks.matches('>').count();

@@ -1,6 +1,7 @@
 //! Removes the wrappers around a message's bytes: mailbox framing, transfer encodings and S/MIME signatures.
 //!
-//! The decoders accept malformed input, as mail clients do. The parser's own return such a part still encoded.
+//! The decoders accept malformed input, as mail clients do. The parser's built-in decoders would return such a part
+//! still encoded.
 
 use anthill_contracts::job::document::SkipReason;
 use mail_parser::decoders::quoted_printable::quoted_printable_decode_char;
@@ -14,7 +15,8 @@ const CONTENT_TYPE: &[u8] = b"\x06\x09\x2A\x86\x48\x86\xF7\x0D\x01\x07";
 const DATA: u8 = 1;
 const SIGNED_DATA: u8 = 2;
 
-/// Splits a mailbox at each `From ` line that a header follows, since not all writers quote such lines in bodies.
+/// Splits a mailbox at each `From ` line that is followed by a header, because not all writers quote such lines in
+/// bodies.
 pub(super) fn split_mailbox(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let is_separator = |&at: &usize| {
         lines(&bytes[at + 1..])

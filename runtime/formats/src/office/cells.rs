@@ -1,4 +1,4 @@
-//! Reads the cells of an XLSX workbook as they are, for a job over its rows.
+//! Reads the individual cells of an XLSX workbook, for a job over its rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
@@ -11,7 +11,7 @@ use super::package::Package;
 use super::{number, workbook};
 use crate::limits::{Budget, Result, UNPACKED_BYTES_MAX, damaged, unpacked_max};
 
-/// The number of days from the date system of 1900 to that of 1904.
+/// The number of days between the epochs of the 1900 and 1904 date systems.
 const DAYS_TO_1904: f64 = 1462.0;
 
 pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
@@ -47,7 +47,7 @@ pub(crate) fn read_cells(_: &str, bytes: &[u8]) -> Result<Extracted> {
         let merges = has_merges
             .then(|| workbook.merge_cells_by_sheet_name(&sheet.name).ok())
             .flatten();
-        // Each row must be complete by itself.
+        // Copy a vertically merged cell into each of its rows, so that every row is self-contained.
         for merge in merges
             .into_iter()
             .flatten()
@@ -114,7 +114,7 @@ fn cells_of(workbook: &mut Xlsx<Cursor<&[u8]>>, sheet: &str) -> Result<BTreeMap<
     Ok(cells)
 }
 
-/// Returns a date's number in the date system of 1900.
+/// Returns a date's serial number in the 1900 date system.
 fn days(date: ExcelDateTime) -> f64 {
     let days = date.as_f64();
     let usual = ExcelDateTime::new(days, calamine::ExcelDateTimeType::DateTime, false);

@@ -1,4 +1,4 @@
-//! Reads the blocks of a Word document as it looks with all changes accepted.
+//! Reads the blocks of a Word document, with all tracked changes accepted.
 
 use std::collections::HashMap;
 
@@ -91,7 +91,7 @@ pub(super) fn read(
     xml::each(source, 2, |element| {
         let before = blocks.len();
         reader.block(&element, &mut blocks)?;
-        // An empty paragraph takes a line of the page.
+        // An empty paragraph still occupies a line of the page.
         if blocks.len() == before && element.name == "p" {
             blocks.push(Block::Paragraph(" ".to_owned()));
         }
@@ -241,7 +241,7 @@ impl Reader<'_> {
                     .push(&element.text.replace(['\n', '\r'], " "), &mut paragraph.text),
                 "oMath" | "oMathPara" => paragraph.text += &equation::spaced(element),
                 "sym" => paragraph.text.push(run::symbol(element)),
-                // Old equations are such objects.
+                // This includes legacy equations.
                 "OLEObject" => paragraph.push_unread(" [object] ", "An embedded object"),
                 "instrText" => {
                     if let Some(Some(code)) = self.fields.last_mut() {
@@ -285,7 +285,7 @@ impl Reader<'_> {
                         .notes
                         .remove(&(name, element.attribute("id").unwrap_or_default()))
                     {
-                        // Notes cannot have notes, which also bounds this recursion.
+                        // A note cannot contain notes, which also limits this recursion.
                         let others = std::mem::take(&mut self.notes);
                         self.block(&note, &mut paragraph.after)?;
                         self.notes = others;

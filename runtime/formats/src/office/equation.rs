@@ -57,7 +57,7 @@ pub(super) fn linear(element: &Element) -> String {
                     "\u{332}"
                 }
         }
-        // A slide wraps each equation in an element of the same name as a matrix.
+        // A slide wraps each equation in an element that is also named `m`.
         "m" if element.at(&["mr"]).is_some() => format!("[{}]", list("mr", "; ")),
         "mr" => list("e", ", "),
         "eqArr" => list("e", "; "),
@@ -112,7 +112,7 @@ fn grouped(text: String) -> String {
     }
 }
 
-/// Returns an equation within a sentence, with spaces so that it joins no digit beside it.
+/// Returns an inline equation, padded with spaces so that it does not merge with an adjacent digit.
 pub(super) fn spaced(element: &Element) -> String {
     format!(" {} ", linear(element))
 }

@@ -13,7 +13,7 @@ pub(super) fn date(value: ExcelDateTime) -> String {
         let minutes = (seconds % 3600.0 / 60.0).floor();
         return format!("{sign}{hours}:{minutes:02}:{:02}", seconds % 60.0);
     }
-    // The year 10000, which no spreadsheet shows as a date.
+    // The limit is the year 10000, which no spreadsheet shows as a date.
     if !(0.0..2_958_466.0).contains(&days) {
         return general(days);
     }

@@ -22,7 +22,7 @@ struct List {
     restarts: Vec<(usize, usize)>,
 }
 
-/// Lists that share a definition also share its counters.
+/// The list numbering of a document. Lists that share a definition also share its counters.
 pub(super) struct Numbering {
     definitions: HashMap<usize, [Level; LEVELS]>,
     lists: HashMap<usize, List>,

@@ -60,7 +60,7 @@ impl<'a> Package<'a> {
         names
     }
 
-    /// Returns the reason for a document without text.
+    /// Returns the skip reason for a document without text.
     pub(super) fn textless(&self) -> SkipReason {
         let has_images = self.entries.keys().any(|name| name.contains("media/"));
         if has_images {
@@ -91,7 +91,7 @@ impl<'a> Package<'a> {
         Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
     }
 
-    /// Returns the first part of this type that exists, or an element without content.
+    /// Returns the first existing part of this type, or an empty XML element.
     pub(super) fn related(&mut self, relationships: &Relationships, kind: &str) -> Result<String> {
         match relationships
             .of_type(kind)
@@ -102,7 +102,7 @@ impl<'a> Package<'a> {
         }
     }
 
-    /// Returns the relationships of a part, or those of the package for an empty name.
+    /// Returns the relationships of a part, or of the package if `part` is empty.
     pub(super) fn relationships(&mut self, part: &str) -> Result<Relationships> {
         let (folder, file) = part.rsplit_once('/').unwrap_or(("", part));
         let name = normalized(&format!("{folder}/_rels/{file}.rels"));
@@ -138,7 +138,7 @@ impl Relationships {
     }
 }
 
-/// Part names ignore case, and targets may be relative.
+/// Normalizes a part name. Names are case-insensitive, and targets may be relative.
 fn normalized(name: &str) -> String {
     let mut segments = Vec::new();
     for segment in name.split(['/', '\\']) {

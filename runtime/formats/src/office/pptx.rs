@@ -129,7 +129,7 @@ fn paragraph(element: &Element) -> String {
         let text: String = run.descendants("t").iter().map(|it| it.text.as_str()).collect();
         let properties = run.at(&["rPr"]);
         let [font, symbols] = ["latin", "sym"].map(|kind| run.at(&["rPr", kind])?.attribute("typeface"));
-        // The font for symbols applies only to the range for private use.
+        // The symbol font applies only to characters in the private use area.
         let font_of = |letter| {
             symbols
                 .as_deref()

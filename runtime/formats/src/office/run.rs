@@ -3,7 +3,7 @@
 use super::xml::Element;
 use crate::text::{push_struck, raised};
 
-/// The properties of a run or of a style that change what a text means; `None` where it does not set one.
+/// The properties of a run or style that change the meaning of text. A field is `None` if it is not set.
 #[derive(Default)]
 pub(super) struct Format {
     font: Option<String>,
@@ -13,7 +13,7 @@ pub(super) struct Format {
 
 impl Format {
     pub(super) fn of(element: &Element) -> Self {
-        // A run of an equation has two lists of properties.
+        // A run in an equation has two property lists.
         let property = |name| element.all("rPr").find_map(|list| list.at(&[name]));
         Self {
             font: property("rFonts")
@@ -28,7 +28,7 @@ impl Format {
         }
     }
 
-    /// Takes what it does not set from a style.
+    /// Inherits the unset properties from a style.
     pub(super) fn or(self, style: &Self) -> Self {
         Self {
             font: self.font.or_else(|| style.font.clone()),
@@ -51,7 +51,7 @@ pub(super) fn is_on(toggle: Option<&Element>) -> bool {
     toggle.is_some_and(|it| !matches!(it.attribute("val").as_deref(), Some("0" | "false" | "off")))
 }
 
-/// Returns a text as its font shows it.
+/// Maps text in a symbol font to the Unicode characters that it displays.
 pub(super) fn decoded(font: Option<&str>, text: &str) -> String {
     match font.filter(|font| *font == "Symbol" || font.starts_with("Wingdings")) {
         Some(font) => text

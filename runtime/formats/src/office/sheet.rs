@@ -9,21 +9,21 @@ use crate::limits::{Budget, Result};
 use crate::table::{self, Row};
 use crate::text::Text;
 
-/// Empty columns within one table. Cells beyond a wider gap are written separately.
+/// Maximum number of consecutive empty columns within one table. Cells beyond a wider gap are written separately.
 const COLUMN_GAP_MAX: u32 = 16;
 
-/// Rows that are compared with a possible header.
+/// Number of rows that are compared with a possible header.
 const LOOKAHEAD: usize = 8;
 
 #[derive(Default, Clone)]
 pub(super) struct Value {
     pub(super) text: String,
     pub(super) is_bold: bool,
-    /// Further columns that the cell is merged across.
+    /// The number of further columns that the cell is merged across.
     pub(super) span: u32,
 }
 
-/// The cells that have a value, by row and column from 0.
+/// The non-empty cells, by 0-based row and column.
 #[derive(Default)]
 pub(super) struct Sheet(BTreeMap<u32, Vec<(u32, Value)>>);
 
@@ -46,7 +46,7 @@ impl Sheet {
         Ok(())
     }
 
-    /// Repeats a merged cell's value in the other rows that it covers, so that each row is complete by itself.
+    /// Repeats a merged cell's value in the other rows that it covers, so that each row is self-contained.
     pub(super) fn merge(&mut self, regions: &[Dimensions], budget: &mut Budget) -> Result<()> {
         for &Dimensions {
             start: (top, left),
@@ -144,7 +144,7 @@ impl Line<'_> {
     }
 }
 
-/// Returns the number of lines in the table that the first line heads, or 1 if it heads none.
+/// Returns the number of lines in the table whose header is the first line, or 1 if that line is not a header.
 fn table_length(lines: &[Line]) -> usize {
     if is_title(lines) {
         return 1;

@@ -6,13 +6,13 @@ use super::run::Format;
 use super::xml::{self, Element};
 use crate::limits::Result;
 
-/// Length of a chain of styles that are based on each other. A chain may be circular.
+/// Maximum length of a chain of base styles, which may be circular.
 const INHERITANCE_MAX: usize = 16;
 
 /// The properties of a paragraph or of a style.
 #[derive(Default)]
 pub(super) struct Properties {
-    /// Outline level from 0. Level 9 is body text.
+    /// The 0-based outline level. Level 9 is body text.
     outline: Option<usize>,
     pub(super) list: Option<usize>,
     pub(super) list_level: Option<usize>,
@@ -64,7 +64,7 @@ impl Styles {
             .fold(Format::of(run), |format, style| format.or(&style.format))
     }
 
-    /// Returns a style and those that it is based on.
+    /// Returns a style followed by its base styles.
     fn chain(&self, id: Option<&String>) -> impl Iterator<Item = &Properties> {
         std::iter::successors(id.and_then(|id| self.0.get(id)), |style| {
             self.0.get(style.base.as_ref()?)
@@ -72,7 +72,7 @@ impl Styles {
         .take(INHERITANCE_MAX)
     }
 
-    /// Returns a paragraph's own properties, completed by those of its style.
+    /// Returns a paragraph's properties, with unset ones inherited from its style.
     pub(super) fn resolve(&self, paragraph: &Element) -> Properties {
         let mut resolved = Properties::of(paragraph);
         let own_style = resolved.base.take();

@@ -16,7 +16,7 @@ use crate::text::{Text, cell_text};
 
 mod formats;
 
-/// Streams the cells, so that only those with a value take memory.
+/// Reads an XLSX workbook. The cells are streamed, so only non-empty ones take memory.
 pub(super) fn read_xlsx(package: &mut Package) -> Result<Extracted> {
     let has_merges = verify(package)?;
     let mut workbook = Xlsx::new(Cursor::new(package.bytes)).map_err(damaged)?;

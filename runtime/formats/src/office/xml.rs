@@ -7,7 +7,7 @@ use quick_xml::{Reader, XmlVersion};
 
 use crate::limits::{Result, damaged};
 
-/// Nesting of elements. The readers recurse along it.
+/// Maximum nesting depth of elements, which limits the recursion of the readers.
 const DEPTH_MAX: usize = 200;
 
 pub(super) struct Element<'a> {
@@ -110,7 +110,7 @@ pub(super) fn parse(source: &str) -> Result<Element<'_>> {
     root.ok_or(SkipReason::Damaged)
 }
 
-/// Visits the elements at one depth in turn, so that a large part never is in memory as one tree.
+/// Visits the elements at one depth, one at a time, so that a large part is never in memory as one tree.
 pub(super) fn each<'a>(
     source: &'a str,
     depth: usize,
@@ -137,7 +137,7 @@ pub(super) fn each<'a>(
             }
             (_, None) => continue,
         };
-        // Its branches are the same content for different programs.
+        // The branches hold the same content for different programs, so keep only the first.
         if closed.is("AlternateContent") {
             closed.children.truncate(1);
         }

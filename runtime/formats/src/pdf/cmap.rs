@@ -7,9 +7,9 @@ use super::token::{Token, Tokens};
 
 #[derive(Default)]
 pub(super) struct CharacterMap {
-    /// The lengths of codes, and the first bytes that start such a code.
+    /// Code space ranges: a code length, and the first bytes of codes with that length.
     spaces: Vec<(usize, RangeInclusive<u8>)>,
-    /// By a range's first code: its last code, and the first code's target. Targets count up along the range.
+    /// Maps a range's first code to its last code and the first code's target. Targets increase by one along the range.
     ranges: BTreeMap<u32, (u32, Vec<u16>)>,
     singles: BTreeMap<u32, Vec<u16>>,
 }

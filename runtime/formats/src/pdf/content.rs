@@ -16,24 +16,24 @@ use super::fragment::{Fragment, Fragments, Placement};
 use super::token::{Token, Tokens};
 use crate::limits::{Budget, Result};
 
-/// Levels of forms within forms.
+/// Maximum nesting depth of forms.
 const FORM_DEPTH_MAX: usize = 16;
 
-/// The cost of running a stream, in bytes of the budget, so that tiny forms cannot multiply for free.
+/// The budget in bytes that each run of a stream is charged in addition to its size, so that tiny forms cannot multiply
+/// for free.
 const STREAM_COST: usize = 2048;
 
 type Matrix = [f64; 6];
 
 const IDENTITY: Matrix = [1.0, 0.0, 0.0, 1.0, 0.0, 0.0];
 
-/// The content of one page.
 pub(super) struct Content {
     pub(super) fragments: Vec<Fragment>,
-    /// Glyphs whose text is unknown.
+    /// The number of glyphs whose text is unknown.
     pub(super) unmapped: usize,
     /// In square points.
     pub(super) image_area: f64,
-    /// Whether it has invisible text, as OCR adds it.
+    /// Whether the page has invisible text, such as OCR adds.
     pub(super) has_text_layer: bool,
     pub(super) is_incomplete: bool,
 }
@@ -71,7 +71,7 @@ pub(super) struct Interpreter<'a> {
     budget: &'a mut Budget,
     fonts: Vec<Font>,
     font_indexes: HashMap<*const Dictionary, usize>,
-    /// Forms by whether they may show text or images. The others, such as a logo on each page, are unpacked once.
+    /// Whether each form may show text or images. One that cannot, such as a logo on each page, is unpacked only once.
     relevant_forms: HashMap<*const Stream, bool>,
     open_forms: Vec<*const Stream>,
     fragments: Fragments,

@@ -1,4 +1,5 @@
-//! The values of form fields. Their stored appearances may be empty or out of date, and that of a list has all its options.
+//! Reads the values of form fields. Their stored appearances may be empty or out of date, and a list's appearance shows
+//! all its options.
 
 use pdf_extract::{Dictionary, Document, Object, decode_text_string};
 
@@ -9,7 +10,7 @@ const HIDDEN: i64 = 1 << 1;
 const PASSWORD: i64 = 1 << 13;
 const PUSH_BUTTON: i64 = 1 << 16;
 
-/// Levels of fields within fields.
+/// Maximum nesting depth of fields.
 const DEPTH_MAX: usize = 16;
 
 /// Whether a viewer must draw the fields from their values, so that stored appearances may be out of date.
@@ -63,7 +64,7 @@ pub(super) fn value(document: &Document, widget: &Dictionary) -> Option<String> 
             .into_iter()
             .filter_map(inherited)
             .find_map(|state| state.as_name().or_else(|_| state.as_str()).ok());
-        // The buttons of a group share its value, and each knows only its own state.
+        // The buttons of a group share its value, but each has an appearance only for its own state.
         let states =
             child(document, widget, b"AP").and_then(|appearances| child(document, appearances, b"N"));
         let is_own = |state: &[u8]| match (states, inherited(b"AS")) {

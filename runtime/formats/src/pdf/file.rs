@@ -179,7 +179,8 @@ fn is_complete(document: &Document) -> bool {
     document.catalog().is_ok() && document.reference_table.entries.iter().all(is_loaded)
 }
 
-/// Appends a cross-reference table of the objects that the file really has, as viewers do. A truncated file is not repaired.
+/// Appends a cross-reference table of the objects that are actually in the file, as viewers do. A truncated file is not
+/// repaired.
 fn with_new_index(bytes: &[u8]) -> Option<Vec<u8>> {
     let bytes = &bytes[memmem::find(bytes, b"%PDF-")?..];
     memmem::rfind(bytes, b"%%EOF")?;

@@ -16,7 +16,7 @@ use super::cmap::{self, CharacterMap};
 use super::file::{self, child, get, items, number, numbers};
 use crate::limits::{Budget, Result};
 
-/// Width of a glyph whose font states none, in em.
+/// Width in em of a glyph for which the font specifies none.
 const WIDTH_DEFAULT: f64 = 0.5;
 
 /// Parts of the names of predefined CJK character maps, and the encodings that their codes are in.
@@ -34,14 +34,15 @@ const CJK_ENCODINGS: [(&str, &Encoding); 9] = [
 
 #[derive(Clone)]
 pub(super) struct Glyph {
-    /// `None` if the font does not say which text the glyph shows.
+    /// `None` if the font does not map the glyph to text.
     pub(super) text: Option<Rc<str>>,
     /// In em.
     pub(super) width: f64,
 }
 
 enum Codes {
-    /// One byte each. Holds the font reduced to what its encoding needs, and the glyphs that it yields.
+    /// Single-byte codes. Holds the font, reduced to the entries that determine its encoding, and its lazily probed
+    /// glyphs.
     Simple(Dictionary, OnceCell<Vec<Glyph>>),
     Identity,
     Mapped(CharacterMap),
@@ -51,7 +52,7 @@ enum Codes {
 pub(super) struct Font {
     codes: Codes,
     to_unicode: CharacterMap,
-    /// By a range's first glyph id: its last id, and their width.
+    /// Maps a range's first glyph id to its last id and the width of its glyphs.
     widths: BTreeMap<u32, (u32, f64)>,
     default_width: f64,
     /// Whether the file states the widths. Otherwise they may be guessed.
@@ -99,7 +100,7 @@ impl Font {
             .map(|(code, width)| (code, (code, width * scale)))
             .collect();
         let mut reduced = reduced(document, dictionary);
-        // Without a named encoding, the font program's own applies.
+        // Without a named encoding, the built-in encoding of the font program applies.
         if let Some(descriptor) = child(document, dictionary, b"FontDescriptor")
             && name_of(document, &reduced, b"Encoding").is_empty()
         {
@@ -118,7 +119,7 @@ impl Font {
         Ok(font)
     }
 
-    /// Returns the first glyph of a string that is not empty, and the length of its code.
+    /// Returns the first glyph of a non-empty string, and the length of its code.
     pub(super) fn next(&mut self, string: &[u8]) -> (&Glyph, usize) {
         let length = match &self.codes {
             Codes::Simple(..) => 1,
@@ -262,7 +263,7 @@ fn reduced(document: &Document, font: &Dictionary) -> Dictionary {
     reduced
 }
 
-/// Returns the glyphs of all codes. If the library fails on the font's program, it gets the font without it.
+/// Returns the glyphs of all codes. If the library fails on the font program, this retries without it.
 fn probe(font: &Dictionary) -> Vec<Glyph> {
     let mut font = font.clone();
     let mut glyphs = show_all_codes(&font);
@@ -291,7 +292,7 @@ fn show_all_codes(font: &Dictionary) -> Vec<Glyph> {
     let catalog = document.add_object(dictionary("Pages", pages.into()));
     document.trailer.set("Root", catalog);
     let mut shown = Shown(Vec::new());
-    // The glyphs before a failure are still right.
+    // The glyphs collected before a failure are still valid.
     let _ = panic::catch_unwind(AssertUnwindSafe(|| {
         pdf_extract::output_doc(&document, &mut shown)
     }));

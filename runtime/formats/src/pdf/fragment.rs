@@ -1,10 +1,10 @@
 //! Joins glyphs into fragments: runs of words on one line without a wide gap.
 
-/// Gaps in em. A wider one than the first separates words, and than the second may separate cells.
+/// Thresholds in em. A gap wider than `WORD_GAP` separates words, and one wider than `CELL_GAP` may separate cells.
 const WORD_GAP: f64 = 0.14;
 const CELL_GAP: f64 = 0.8;
 
-/// The widest gap in em that justification makes of one space.
+/// Maximum width in em to which justification stretches one space.
 const JUSTIFIED_GAP: f64 = 5.0;
 
 /// The position of a glyph in points. `y` is its baseline and grows upward.
@@ -15,7 +15,7 @@ pub(super) struct Placement {
     pub(super) size: f64,
     /// Letter spacing after the glyph.
     pub(super) tracking: f64,
-    /// Whether its width may be wrong, so that words overlap.
+    /// Whether the glyph's width may be wrong, so that words can overlap.
     pub(super) is_rough: bool,
 }
 
@@ -39,9 +39,8 @@ impl Fragment {
 pub(super) struct Fragments {
     all: Vec<Fragment>,
     tracking: f64,
-    /// Words that a space glyph separated, minus those that only a gap separated.
+    /// The number of word breaks that had a space glyph, minus the number that had only a gap.
     spaces: i64,
-    /// Space glyphs since the last other glyph.
     pending_spaces: usize,
     /// Whether the current operator has shown a glyph other than a space.
     is_in_string: bool,
@@ -84,7 +83,7 @@ impl Fragments {
                 0.0
             };
             let is_word_gap = gap - tracking > WORD_GAP;
-            // Where words are separated by space glyphs, even a narrow gap without one separates cells.
+            // If words are separated by space glyphs, even a narrow gap without one separates cells.
             let is_cell_gap =
                 gap > gap_max || gap - tracking > 2.0 * WORD_GAP && !has_space && self.spaces > 0;
             let is_next_word = has_space && place.is_rough && place.left > last.left;
@@ -163,7 +162,7 @@ fn in_reading_order(text: &str) -> String {
     if is_mostly_reversed {
         letters.reverse();
     }
-    // Runs of the other direction, from their first letter to their last.
+    // Reverse each run of the other direction, from its first letter to its last.
     let is_inner = |letter: &char| {
         if is_mostly_reversed {
             is_forward(letter)

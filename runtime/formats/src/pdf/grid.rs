@@ -7,22 +7,21 @@ use std::ops::Range;
 use super::fragment::Fragment;
 use super::prose;
 
-/// Lines of one cell. More lines beside each other are columns of text.
+/// Maximum number of lines in one cell. Longer runs side by side are columns of text.
 const CELL_LINES_MAX: usize = 12;
 const COLUMNS_MAX: usize = 64;
 
-/// Consecutive rows that do not fit a table's columns.
+/// Maximum number of consecutive rows that do not fit a table's columns.
 const IRREGULAR_ROWS_MAX: usize = 2;
 
-/// Length of a header cell's line. A longer one is text with a wide space in it.
+/// Maximum length of a line in a header cell. A longer one is prose with a wide space in it.
 const HEADER_LINE_BYTES_MAX: usize = 70;
 
-/// Mean length of the fragments on a page that may be sorted. Columns of text have longer lines.
+/// Maximum mean fragment length of a page that may be sorted by position. Columns of text have longer lines.
 const SORTED_CELL_BYTES_MAX: usize = 20;
 
 type Cell<'a> = &'a [Fragment];
 
-/// A horizontal extent.
 #[derive(Clone, Copy)]
 pub(super) struct Span {
     left: f64,
@@ -60,7 +59,7 @@ impl Span {
 }
 
 pub(super) struct Table {
-    /// The fragments that the table consists of.
+    /// The index range of the table's fragments.
     pub(super) range: Range<usize>,
     pub(super) columns: Vec<Span>,
     pub(super) rows: Vec<Vec<String>>,
@@ -228,7 +227,8 @@ fn length(row: &[Cell]) -> usize {
     row.iter().map(|cell| cell.len()).sum()
 }
 
-/// Returns the columns with a further row, unless one of its cells bridges two columns, shares one, or most are not aligned.
+/// Returns the columns widened to include `row`, or `None` if a cell bridges two columns, two cells share a column, or
+/// most cells are not aligned.
 fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Span>> {
     let mut columns = columns.to_vec();
     let mut last = None;
@@ -254,7 +254,8 @@ fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Sp
         }
         last = Some(index);
     }
-    // A centred header is aligned with none of its cells, but has as many, or none above the row labels.
+    // A centred header is aligned with none of the cells below it. It has as many cells, or one fewer if the row labels
+    // have no heading.
     let unnamed = usize::from(columns[0].right <= Span::of(rows[0][0]).left);
     let is_like_header = rows.len() == 1
         && row.len() == rows[0].len() + unnamed
@@ -263,7 +264,7 @@ fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Sp
     ((2 * aligned >= row.len() || is_like_header) && columns.len() <= COLUMNS_MAX).then_some(columns)
 }
 
-/// Merges neighbours that no row fills both of, such as a left-aligned header and its right-aligned numbers.
+/// Merges adjacent columns if no row fills both, such as a left-aligned header and its right-aligned numbers.
 fn merge_complementary(columns: &mut Vec<Span>, rows: &[Vec<Cell>]) {
     let fills = |row: &[Cell], column: Span| row.iter().any(|cell| Span::of(cell).overlaps(column));
     columns.dedup_by(|right, left| {

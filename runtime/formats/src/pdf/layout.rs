@@ -1,4 +1,4 @@
-//! Writes the headings, paragraphs and tables of each page, and continues those that a page break interrupts.
+//! Writes the headings, paragraphs and tables of each page, and joins paragraphs and tables across page breaks.
 
 use super::fragment::Fragment;
 use super::grid::{self, Span, Table};
@@ -109,7 +109,7 @@ fn is_data(row: &[String]) -> bool {
         || 2 * numbers.clone().count() > row.len() && (has_key || numbers.any(is_amount))
 }
 
-/// Removes the page's own number where it is the lowest text and alone on its line.
+/// Removes the page number if it is the lowest text and alone on its line.
 fn remove_page_number(fragments: &mut Vec<Fragment>, page: u32) {
     let is_lowest = |number: &Fragment| {
         fragments

@@ -112,7 +112,7 @@ fn continues(paragraph: &[Fragment], next: &Fragment, after: Option<&Fragment>) 
     }
     let distance = (last.y - next.y) / last.size;
     if continues_sentence(&last.text, &next.text) {
-        // Also with double spacing, and from the bottom of one column to the top of the next.
+        // Allow for double spacing, and for a jump from the bottom of one column to the top of the next.
         return (0.5..2.8).contains(&distance) || distance < 0.0 && next.left > last.right;
     }
     let spacing = match paragraph {

@@ -1,6 +1,7 @@
 //! Splits content streams and character maps into tokens.
 //!
-//! The library's parser builds a whole page in memory, and silently drops all text after the first token that it does not know.
+//! The library's parser is not used, because it builds a whole page in memory, and silently drops all text after the
+//! first unknown token.
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token<'a> {

@@ -3,7 +3,7 @@
 use anthill_text::network::NetworkRules;
 use reqwest::Url;
 
-/// Checks a URL by the rules of HTTP tools. `localhost` counts as the loopback address written out.
+/// Checks a URL against the rules for HTTP tools. Over plain HTTP, `localhost` is treated as `127.0.0.1`.
 pub(super) fn endpoint(text: &str, rules: &NetworkRules) -> Result<Url, String> {
     let mut url = Url::parse(text).map_err(|error| format!("has an invalid `url`: {error}"))?;
     if url.scheme() == "http" && url.host_str() == Some("localhost") {

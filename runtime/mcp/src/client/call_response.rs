@@ -76,7 +76,7 @@ fn events(response: Response, id: &RequestId, bytes_max: usize) -> PostResponse 
     let failure = json!(responses::invalid(id, &too_large(bytes_max).to_string())).to_string();
     let events = SseStream::from_bytes_stream(chunks).map(move |event| {
         match (event, since_event.swap(0, Ordering::Relaxed)) {
-            // After an error, rmcp would try to resume the stream.
+            // Send an error response instead, because after a stream error rmcp would try to resume the stream.
             (Err(_), bytes) if bytes > bytes_max => Ok(Sse::default().data(failure.clone())),
             (event, _) => event,
         }

@@ -1,7 +1,8 @@
-//! One call of a tool: its rounds of questions and its cancellation.
+//! Runs one tool call, including the server's requests for input, and cancellation.
 //!
-//! A question ends the call without an effect. The person's answer comes back as an argument whose name is derived from the
-//! question, so it answers no other. The call then starts over, which gives the server's state for the question a second time.
+//! A question from the server ends the call without an effect. The person's answer comes back as an argument whose name
+//! is derived from the question, so it cannot answer a different one. The call then starts over, and the server sends
+//! its state for the question again.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +20,10 @@ use serde_json::{Value, json};
 use super::connection::Connection;
 use super::results::text_of;
 
-/// Most times that a server may ask for input in one call.
+/// Maximum number of times that a server may request input in one call.
 const ROUNDS_MAX: usize = 10;
 
-/// Most characters of a server's message in a question, so that the instructions for the answer are never cut off.
+/// Maximum length of a server's message in a question, so that the instructions for the answer are never truncated.
 const MESSAGE_CHARS_MAX: usize = 800;
 
 /// Cancels a request when it is dropped before the response.
@@ -65,7 +66,7 @@ pub(super) async fn call(
                 return WriteOutcome::Unknown(reporter.failure("started a task, which is not supported"));
             }
             _ if result["isError"] == true => {
-                // The protocol does not say that a write which failed has changed nothing.
+                // The protocol does not guarantee that a failed write changed nothing.
                 let text = reporter.redact(&text_of(&result, context.needs_whole));
                 let is_harmless = call.server.errors_have_no_effect;
                 return if is_harmless || !locked.effect.writes() {
@@ -102,7 +103,7 @@ pub(super) async fn call(
     WriteOutcome::NoEffect(reporter.failure(&format!("still asked for input after {ROUNDS_MAX} rounds")))
 }
 
-/// Sends one request. Each report of progress renews its time.
+/// Sends one request. Each progress notification resets its timeout.
 async fn request(connection: &Connection, params: CallToolRequestParams) -> Result<Value, ServiceError> {
     let request = ClientRequest::CallToolRequest(CallToolRequest::new(params));
     let options = PeerRequestOptions::with_timeout(connection.silence_max).reset_timeout_on_progress();

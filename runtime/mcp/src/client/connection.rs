@@ -32,20 +32,22 @@ use super::launch::{Launched, blocked, launch};
 use super::oauth::Authorizer;
 use super::pipes::{Pipes, Symptom};
 
-/// The time for the handshake, unless the server may be silent for longer. It includes ten seconds for an older server that ignores the current one.
+/// The handshake timeout, unless the server's `silence_seconds_max` is longer. It includes ten seconds for an older
+/// server that ignores the current revision's handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_mins(1);
 
-/// How long a list of tools is trusted for reads. The current revision does not announce changes unasked.
+/// The time for which a cached tool list is trusted for reads. The current revision sends no unsolicited change
+/// notifications.
 const LIST_AGE_MAX: Duration = Duration::from_mins(1);
 
-/// Most pages and bytes of a list of tools.
+/// Maximum number of pages and bytes in a tool list.
 const PAGES_MAX: usize = 100;
 const LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The [`fingerprint`] of each tool of a server, by name.
 pub(super) type Tools = Arc<BTreeMap<String, Digest>>;
 
-/// Returns a digest of what a model is told about a tool.
+/// Returns a digest of a tool's description and argument schema, which the model sees.
 pub(super) fn fingerprint(description: &str, arguments: &Value) -> Digest {
     Digest::of_parts([description.as_bytes(), canonical_json(arguments).as_bytes()])
 }
@@ -55,16 +57,17 @@ pub(super) struct Connection {
     service: RunningService<RoleClient, Handler>,
     pub(super) reporter: Reporter,
     pub(super) silence_max: Duration,
-    /// Removes only credentials. A list of tools must not depend on the other variables, which differ between machines.
+    /// Redacts only credentials. A tool list must not depend on the other variables, which differ between machines.
     credentials: Redactor,
     clock: SystemClock,
     /// The latest list, and when it was requested.
     tools: Mutex<Option<(Duration, Tools)>>,
-    /// Whether the server may remember earlier calls: it is a process of this connection, or has named a session.
+    /// Whether the server may remember earlier calls, because it is a process of this connection or has issued a
+    /// session id.
     has_session: Arc<AtomicBool>,
 }
 
-/// Describes what a server did, without the secrets that it was given.
+/// Describes a server's failures, and redacts the secrets that it was given.
 #[derive(Clone)]
 pub(super) struct Reporter {
     server: Arc<McpServer>,
@@ -95,7 +98,8 @@ impl Reporter {
         ))
     }
 
-    /// Returns the outcome of a request that ended with an error. `otherwise` makes it unless the server has refused the request.
+    /// Converts a request's error into an outcome. `otherwise` builds it unless the server is known to have rejected
+    /// the request.
     pub(super) fn outcome(
         &self,
         what: &str,
@@ -291,7 +295,7 @@ impl Connection {
             .store(true, Ordering::Relaxed);
     }
 
-    /// Returns the server's tools: a recent list, or a new one.
+    /// Returns the server's tools, from the cache if it is recent and `must_be_new` is false.
     pub(super) async fn tools(&self, must_be_new: bool) -> Result<Tools, WriteOutcome> {
         let lock = || self.tools.lock().unwrap_or_else(PoisonError::into_inner);
         let is_stale = self
@@ -313,7 +317,7 @@ impl Connection {
         Ok(tools)
     }
 
-    /// Asks the server for its tools.
+    /// Fetches the server's tool list.
     pub(super) async fn list(&self) -> Result<BTreeMap<String, ListedTool>, WriteOutcome> {
         let failed = |what| WriteOutcome::NotSent(self.reporter.failure(what));
         let mut tools = BTreeMap::new();
@@ -351,10 +355,10 @@ impl Connection {
     }
 }
 
-/// Returns the one handshake to try on a new connection, after the detection of the revision has failed.
+/// Returns the handshake to try on a new connection after detection of the protocol revision has failed, if any.
 fn other_handshake(error: &ClientInitializeError) -> Option<ClientLifecycleMode> {
     match error {
-        // A slow server has read both handshakes, and took the first.
+        // A slow server read both handshakes, and accepted the first.
         ClientInitializeError::JsonRpcError(error)
             if error.code == ErrorCode::UNSUPPORTED_PROTOCOL_VERSION =>
         {
@@ -362,7 +366,7 @@ fn other_handshake(error: &ClientInitializeError) -> Option<ClientLifecycleMode>
                 preferred_versions: vec![ProtocolVersion::V_2026_07_28],
             })
         }
-        // An older one may answer an unknown method with anything, or exit.
+        // An older server may respond to an unknown method with anything, or exit.
         _ => refusal(error)
             .is_none()
             .then_some(ClientLifecycleMode::Initialize),

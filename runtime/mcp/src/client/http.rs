@@ -1,4 +1,4 @@
-//! The HTTP transport: its tokens, whether its server has a session, and what its statuses say about a call.
+//! The HTTP transport: OAuth tokens, session detection, and the meaning of status codes for a call.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -32,20 +32,21 @@ type HttpError = StreamableHttpError<reqwest::Error>;
 type Headers = HashMap<HeaderName, HeaderValue>;
 type Events = BoxStream<'static, Result<Sse, SseError>>;
 
-/// How long a server may take to open its own stream, after it has accepted a request without a response.
+/// Maximum wait for a server to open its standalone event stream, after it has accepted a request without a response.
 const STREAM_WAIT: Duration = Duration::from_secs(2);
 
 /// A response after which a request is known to have had no effect.
 pub(super) enum Refusal {
-    /// The server asks for another try, maybe after this wait.
+    /// The request should be retried, after the delay if there is one.
     Later(Option<Duration>),
     SessionEnded,
-    /// With the reason why no token could be had, if that is known.
+    /// Holds the reason why no token could be obtained, if it is known.
     Unauthorized(Option<String>),
     Final,
 }
 
-/// Follows redirects that keep the request and stay on its server, because the headers have secrets.
+/// Returns a policy that follows only same-origin redirects that preserve the request, because the headers contain
+/// secrets.
 pub(super) fn redirects() -> Policy {
     Policy::custom(|attempt| {
         let origin = attempt.url().origin();
@@ -63,7 +64,7 @@ pub(super) fn redirects() -> Policy {
     })
 }
 
-/// Returns the refusal that an error stands for, if any.
+/// Classifies an error as a rejection, if it is one.
 pub(super) fn refusal(error: &(dyn Error + 'static)) -> Option<Refusal> {
     match innermost(error).downcast_ref::<HttpError>()? {
         HttpError::SessionExpired => Some(Refusal::SessionEnded),
@@ -91,7 +92,7 @@ pub(super) fn refusal(error: &(dyn Error + 'static)) -> Option<Refusal> {
     }
 }
 
-/// Returns the cause of an error. Those of rmcp's transports hide theirs behind the names of types.
+/// Returns the message of an error's root cause, which the errors of rmcp's transports hide behind type names.
 pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
     let error = innermost(error);
     let error: &dyn Error = match error.downcast_ref::<HttpError>() {
@@ -104,7 +105,7 @@ pub(super) fn cause(error: &(dyn Error + 'static)) -> String {
         .to_string()
 }
 
-/// Whether another try may get a token. rmcp has the authorization server's own error codes only as text.
+/// Whether a retry may get a token. rmcp exposes the authorization server's error codes only as text.
 fn is_outage(error: &AuthError) -> bool {
     match error {
         AuthError::TokenRefreshFailed(text) | AuthError::ClientCredentialsError(text) => {
@@ -119,7 +120,7 @@ fn is_outage(error: &AuthError) -> bool {
     }
 }
 
-/// Makes an imperfect response end its request.
+/// Repairs a malformed response so that it completes the request `id`.
 fn answering(
     response: StreamableHttpPostResponse,
     id: RequestId,
@@ -128,7 +129,7 @@ fn answering(
     use StreamableHttpPostResponse::{Accepted, Json, Sse};
 
     match response {
-        // The response may still come on the server's own stream.
+        // With a standalone event stream, the response may still arrive there.
         Accepted if !has_stream => Json(responses::invalid(&id, "it has no body"), None),
         Json(ServerJsonRpcMessage::Error(error), session) => {
             Json(ServerJsonRpcMessage::error(error.error, Some(id)), session)
@@ -163,12 +164,13 @@ fn innermost<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) 
     }
 }
 
-/// A client that adds OAuth tokens, and notes whether its requests name a session, which rmcp does not reveal.
+/// An HTTP client that adds OAuth tokens, and records whether its requests have a session id, which rmcp does not
+/// expose.
 #[derive(Clone)]
 pub(super) struct SessionClient {
     pub(super) client: reqwest::Client,
     pub(super) has_session: Arc<AtomicBool>,
-    /// Set once the server has opened a stream of its own.
+    /// Set once the server has opened its standalone event stream.
     pub(super) stream: Arc<SetOnce<()>>,
     pub(super) authorizer: Option<Arc<Authorizer>>,
 }

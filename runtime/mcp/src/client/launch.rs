@@ -20,7 +20,7 @@ use super::address::endpoint;
 use super::oauth::Authorizer;
 use super::{Package, Ports};
 
-/// Most requests in flight to one HTTP server.
+/// Maximum number of requests in flight to one HTTP server.
 const REQUESTS_MAX: usize = 256;
 
 /// Maximum size of one response of an HTTP server.
@@ -68,7 +68,8 @@ impl<'a> Expander<'a> {
                 default,
             ) {
                 (Ok(value), _) => {
-                    // An agent has to name the paths that it is shown.
+                    // An absolute path is not redacted unless it looks like a secret, because an agent has to use the
+                    // paths that it is shown.
                     if !value.starts_with('/') || is_secret(name, &value) {
                         self.secrets.push((name.to_owned(), value.clone()));
                     }
@@ -90,7 +91,7 @@ impl<'a> Expander<'a> {
         for (name, template) in templates {
             let value = self.text(template)?;
             if is_secret(name, &value) {
-                // `Bearer TOKEN` may come back without its first word.
+                // The token of `Bearer TOKEN` may be echoed without its prefix.
                 let last = value.rsplit(' ').next().unwrap_or_default();
                 self.secrets.push((name.clone(), last.to_owned()));
             }
@@ -188,7 +189,7 @@ pub(super) fn launch(
                     .max_concurrent_requests(REQUESTS_MAX)
                     .max_json_response_size(RESPONSE_BYTES_MAX)
                     .max_sse_event_size(RESPONSE_BYTES_MAX)
-                    // It would send a call again.
+                    // Reinitializing would send the call again.
                     .reinit_on_expired_session(false);
                 Launched::Endpoint(
                     (ports.http)(&ports.network, Some(super::http::redirects()))

@@ -25,7 +25,7 @@ use super::http::cause;
 use super::launch::{Launched, launch};
 use super::oauth::{Authorizer, Login, RENEWAL_SECONDS, store_error};
 
-/// The most that is read of a browser's request.
+/// Maximum number of bytes that are read from a browser's request.
 const REQUEST_BYTES_MAX: u64 = 64 * 1024;
 
 /// A login that waits for the user.
@@ -70,7 +70,7 @@ impl Client {
             .map_err(|error| cause(&error))
     }
 
-    /// Also returns a request without a token, which the server answers with its challenge.
+    /// Returns a server's authorizer, and a request without a token to which the server responds with its challenge.
     fn authorizer(
         &self,
         server: &McpServer,
@@ -140,19 +140,19 @@ impl PendingLogin {
         })
     }
 
-    /// Returns the page that the person has to open.
+    /// Returns the URL that the person has to open.
     pub fn url(&self) -> &str {
         &self.session.auth_url
     }
 
-    /// Whether an address is where the browser has ended after this login.
+    /// Whether `address` is the redirect that ends this login, judging by its `state` parameter.
     pub fn is_redirect(&self, address: &str) -> bool {
         parameter(address, "state") == parameter(self.url(), "state")
     }
 
-    /// Waits until a browser on this machine returns, and returns the address that it has requested.
+    /// Waits until a browser on this machine is redirected back, and returns the URL that it requested.
     pub async fn redirect(&self) -> String {
-        // Browsers also open connections that they never use.
+        // Serve connections concurrently, because browsers also open some that they never use.
         let mut requests = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -174,12 +174,12 @@ impl PendingLogin {
         let response = format!(
             "HTTP/1.0 {status}\r\ncontent-type: text/plain\r\n\r\nYou can close this page and return to the terminal.\n"
         );
-        // The login does not depend on the page.
+        // The login succeeds even if the page is not delivered.
         let _ = stream.write_all(response.as_bytes()).await;
         is_awaited.then_some(address)
     }
 
-    /// Exchanges the code in the browser's last address for tokens, and stores them.
+    /// Exchanges the code in the redirect URL for tokens, and stores them.
     pub async fn finish(mut self, address: &str) -> Result<(), String> {
         if let Some(error) = parameter(address, "error_description").or_else(|| parameter(address, "error")) {
             return Err(format!("the authorization server refused: {error}"));

@@ -1,7 +1,8 @@
-//! OAuth tokens for one tenant and server. rmcp speaks the protocol; this module keeps the tokens in the control store.
+//! OAuth tokens for one tenant and server. rmcp implements the protocol; this module stores the tokens in the control
+//! store.
 //!
-//! A refresh token may be valid only once, and reusing it can revoke the login. So a process first takes a lease on the row,
-//! and all others wait for its result.
+//! A refresh token may be valid only once, and reusing it can revoke the login. So a process first takes a lease on the
+//! row, and all others wait for its result.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,33 +26,33 @@ use super::Ports;
 
 mod requests;
 
-/// The longest renewal. Its lease lasts twice as long, which allows for clocks that differ.
+/// The timeout of a token renewal. Its lease lasts twice as long, to allow for clock skew.
 pub(super) const RENEWAL_SECONDS: u64 = 30;
 
-/// How often a process looks whether another one has renewed a token.
+/// The interval at which a process checks whether another one has renewed a token.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Opens the store that keeps tokens. It may block.
+/// Opens the store for OAuth tokens. It may block.
 pub type OpenControl = Arc<dyn Fn() -> Result<Arc<dyn ControlStore>, String> + Send + Sync>;
 
-/// A stored login.
+/// The serialized form of a login in the control store.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Login {
     pub(super) credentials: Option<StoredCredentials>,
-    /// The secret of a client that the login has registered.
+    /// The secret of the client that was registered during the login, if any.
     pub(super) client_secret: Option<String>,
-    /// The server's `WWW-Authenticate`, which leads to its authorization server.
+    /// The server's `WWW-Authenticate` header, which leads to its authorization server.
     pub(super) challenge: Option<String>,
-    /// Scopes that the server has demanded since.
+    /// Scopes that the server has demanded since the login.
     pub(super) missing_scopes: Vec<String>,
-    /// The end of the lease of a renewal, in seconds since the epoch.
+    /// The expiry of the renewal lease, in seconds since the Unix epoch.
     pub(super) leased_until: u64,
 }
 
 /// Supplies the tokens of one connection.
 pub(super) struct Authorizer {
     pub(super) tenant: TenantId,
-    /// The server's URL as it is written, which identifies it to the authorization server.
+    /// The server's URL as configured, which identifies it to the authorization server.
     resource: Url,
     pub(super) settings: McpOAuth,
     ports: Ports,
@@ -77,7 +78,7 @@ impl Login {
 }
 
 impl Authorizer {
-    /// `settings` has its variables expanded.
+    /// Creates an authorizer. The variables in `settings` must already be expanded.
     pub(super) fn new(ports: &Ports, tenant: &TenantId, resource: Url, settings: McpOAuth) -> Self {
         Self {
             tenant: tenant.clone(),
@@ -95,7 +96,8 @@ impl Authorizer {
             return Ok(None);
         }
         match self.token_except(None, None).await {
-            // An open server must work without the store. Any other answers 401, and then the error is reported.
+            // An open server must work without the store. Any other server responds with 401, and the error is reported
+            // then.
             Err(AuthError::CredentialStoreError(_)) if self.last_token().is_none() => {
                 self.is_anonymous.store(true, Ordering::Relaxed);
                 Ok(None)
@@ -104,7 +106,8 @@ impl Authorizer {
         }
     }
 
-    /// Returns a token other than the one that the server has rejected with this challenge.
+    /// Returns a fresh token other than `rejected`, renewing it if necessary. `challenge` is the server's challenge for
+    /// the rejected token.
     pub(super) async fn token_except(
         self: &Arc<Self>,
         rejected: Option<&str>,
@@ -127,7 +130,7 @@ impl Authorizer {
                 .map(str::to_owned)
                 .or(login.challenge);
             login.leased_until = now() + 2 * RENEWAL_SECONDS;
-            // A cancelled call must not lose the new refresh token.
+            // Renew in a separate task, so that a cancelled call cannot lose the new refresh token.
             let renewing = tokio::runtime::Handle::current().spawn(Arc::clone(self).renew(version, login));
             if let Some(renewed) = renewing.await.map_err(store_error)?? {
                 break renewed.fresh_token();
@@ -190,7 +193,8 @@ impl Authorizer {
         store.load().await
     }
 
-    /// Finds the authorization server. Returns rmcp's client of it, and the store in which that puts new tokens.
+    /// Discovers the authorization server. Returns rmcp's client for it, and the store in which that client puts new
+    /// tokens.
     pub(super) async fn discover(
         &self,
         challenge: Option<&str>,
@@ -209,7 +213,7 @@ impl Authorizer {
         Ok((manager, store))
     }
 
-    /// Returns the configured scopes, or else those that the server names and has demanded.
+    /// Returns the configured scopes, or else the scopes that the server advertises or has demanded.
     pub(super) async fn scopes(&self, manager: &AuthorizationManager, login: &Login) -> Vec<String> {
         let mut scopes = match &self.settings.scopes {
             Some(scopes) => scopes.split_whitespace().map(str::to_owned).collect(),
@@ -224,10 +228,10 @@ impl Authorizer {
         scopes
     }
 
-    /// Remembers scopes that the server demands, so that the next token is asked for with them.
+    /// Records scopes that the server demands, so that the next token request includes them.
     pub(super) async fn demand(&self, scopes: &str) -> Result<(), AuthError> {
         let (version, mut login) = self.load().await?;
-        // A write would end the lease. The next refused call comes here again.
+        // Skip the write during a renewal, because it would end the lease. The next rejected call tries again.
         if version > 0 && login.leased_until <= now() {
             login
                 .missing_scopes
@@ -240,7 +244,8 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Only a bundle that has a client's secret finds that client's tokens.
+    /// Returns the name of the login's row. With client credentials it depends on the client's secret, so only a bundle
+    /// that has the secret finds the tokens.
     pub(super) fn row_name(&self) -> String {
         let client = self.settings.client_credentials.then_some(&self.settings);
         format!(
@@ -272,7 +277,7 @@ impl Authorizer {
             .await?
             .get(ControlSpace::McpLogins, self.row_name())
             .await;
-        // A new login replaces one that cannot be read.
+        // An unreadable login counts as empty, so that a new one can replace it.
         let decode = |row: ControlRow| {
             (
                 row.version,

@@ -1,5 +1,5 @@
-//! The packages that `npx` and `uvx` would download at every start. A sandboxed server has no network and a new home directory,
-//! so each is installed once, into a directory that is named after it.
+//! Installs the packages that `npx` and `uvx` would download at every start. A sandboxed server has no network and a
+//! fresh home directory, so each package is installed once, into a directory whose name is derived from it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,21 +12,21 @@ use serde_json::Value;
 /// The file that names a package's executable. It is written last, so it also marks a complete installation.
 const EXECUTABLE: &str = "executable";
 
-/// A command of a package runner.
+/// A parsed `npx` or `uvx` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Package {
     is_node: bool,
-    /// The packages to install, as their installer takes them.
+    /// The packages to install, in their installer's syntax.
     pub specs: Vec<String>,
     /// The executable; `None` for the main one of an npm package.
     executable: Option<String>,
     arguments: Vec<String>,
-    /// The directory of the installation.
+    /// The installation directory.
     pub folder: PathBuf,
 }
 
 impl Package {
-    /// Parses a command. Returns `None` if it is not one of `npx` or `uvx`.
+    /// Parses a command. Returns `None` if it does not run `npx` or `uvx`.
     pub(super) fn of(argv: &[String], root: &Path) -> Result<Option<Self>, String> {
         let mut words = argv.iter().map(String::as_str);
         let runner = words
@@ -79,7 +79,7 @@ impl Package {
             is_node,
             executable: executable.map(str::to_owned),
             arguments: words.map(str::to_owned).collect(),
-            // A longer path would not fit into the first line of a script.
+            // A longer path would not fit into a script's shebang line.
             folder: root.join(&name[name.len() - 32..]),
             specs,
         }))
@@ -95,7 +95,8 @@ impl Package {
         Ok([path].into_iter().chain(self.arguments.clone()).collect())
     }
 
-    /// Installs it unless that was done. Relative paths start at `bundle`. Returns whether it was installed now.
+    /// Installs the package unless it is already installed, and returns whether it did so. Relative paths are resolved
+    /// against `bundle`.
     pub fn install(&self, bundle: &Path) -> Result<bool, String> {
         if self.command().is_ok() {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! The stdio transport over a program in the sandbox.
+//! The stdio transport to a sandboxed server process.
 
 use std::io;
 use std::pin::pin;
@@ -17,22 +17,23 @@ use tokio::time::sleep;
 use super::responses;
 use super::revision::for_revision;
 
-/// How long other output waits before it is searched for responses. It may be a log of one that follows.
+/// The delay before non-message output is searched for responses, because it may be a log of a response that is about
+/// to follow.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Most bytes of such output that are kept.
+/// Maximum size of the buffered non-message output.
 const UNREAD_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Most messages of a server that wait to be handled.
+/// Capacity of the queue of received messages.
 const QUEUE_MAX: usize = 16;
 
-/// Most messages that wait to be sent; further ones fail.
+/// Capacity of the queue of outgoing messages. Sending fails if it is full.
 const UNSENT_MAX: usize = 4096;
 
-/// Most characters that are kept of a line that is no message.
+/// Maximum number of characters of a non-message line that are quoted in a symptom.
 const NOISE_CHARS_MAX: usize = 200;
 
-/// What a server has done that could explain a failure.
+/// The latest behavior of a server that could explain a failure, such as its exit or stray output.
 #[derive(Clone, Default)]
 pub(super) struct Symptom(Arc<Mutex<Option<String>>>);
 
@@ -54,7 +55,7 @@ pub(super) struct Pipes {
 }
 
 impl Pipes {
-    /// `redact` removes secrets from a line before it is shortened.
+    /// Starts forwarding messages to and from a process. `redact` removes secrets from a line before it is truncated.
     pub(super) fn new(
         mut process: Box<dyn Process>,
         symptom: Symptom,
@@ -107,10 +108,10 @@ async fn pump(
     let mut told = Told::default();
     let mut pending: Vec<RequestId> = Vec::new();
     let mut newest = None;
-    // The lines that were no message, and have not been searched yet.
+    // Non-message lines that have not been searched for responses yet.
     let mut unread = String::new();
     let mut pause = pin!(sleep(PAUSE));
-    // Some servers answer a notification with an error that names no request.
+    // Some servers respond to a notification with an error that has no request ID.
     let mut has_notified = false;
     loop {
         let heard = tokio::select! {
@@ -158,7 +159,7 @@ async fn pump(
                     ));
                 }
                 let is_unasked = id.is_some() || other.is_some() && has_notified;
-                // Many servers print a banner or a log on their output, which harms no call.
+                // Many servers print a banner or logs to stdout, which must not fail any call.
                 if message.is_none() && !line.is_empty() && !is_unasked {
                     let noise: String = redact(line).chars().take(NOISE_CHARS_MAX).collect();
                     symptom.set(format!("it printed a line that is no MCP message: {noise}"));

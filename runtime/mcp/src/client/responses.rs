@@ -1,13 +1,13 @@
-//! Reads imperfect responses as far as possible. rmcp would skip them, and their calls would wait for the timeout.
+//! Lenient parsing of malformed responses. rmcp would skip them, and their calls would wait for the timeout.
 
 use rmcp::ErrorData;
 use rmcp::model::{RequestId, ServerJsonRpcMessage, ServerResult};
 use serde_json::{Deserializer, Value, json};
 
-/// The keys of a response, as they are written.
+/// The keys of a response, with their quotes.
 const KEYS: [&str; 4] = ["\"jsonrpc\"", "\"id\"", "\"result\"", "\"error\""];
 
-/// Returns the request that a message answers.
+/// Returns the ID of the request that a message responds to.
 pub(super) const fn answered(message: &ServerJsonRpcMessage) -> Option<&RequestId> {
     match message {
         ServerJsonRpcMessage::Response(response) => Some(&response.id),
@@ -16,10 +16,10 @@ pub(super) const fn answered(message: &ServerJsonRpcMessage) -> Option<&RequestI
     }
 }
 
-/// Reads a text that is one message and nothing else. It can be a response only to one of the `pending` requests.
+/// Parses text that is exactly one message. A response is accepted only for one of the `pending` requests.
 pub(super) fn whole(text: &str, pending: &[RequestId]) -> Option<ServerJsonRpcMessage> {
     let is_sound = |message: &ServerJsonRpcMessage| match message {
-        // rmcp drops the keys that it does not know.
+        // rmcp drops unknown keys, so an empty result may have lost its content.
         ServerJsonRpcMessage::Response(response) if matches!(&response.result, ServerResult::CallToolResult(result) if result.content.is_empty()) => {
             false
         }
@@ -34,13 +34,14 @@ pub(super) fn whole(text: &str, pending: &[RequestId]) -> Option<ServerJsonRpcMe
         .or_else(|| repaired(serde_json::from_str(text).ok()?, pending))
 }
 
-/// Finds responses among other output, in batches and across lines. One that cannot be assigned fails all `pending` requests.
+/// Finds responses among other output, in batches and across lines. A response without a request ID fails all `pending`
+/// requests that got no other.
 pub(super) fn salvaged(mut text: &str, pending: &[RequestId]) -> Vec<ServerJsonRpcMessage> {
     let mut found = Vec::new();
     let mut problem = None;
     while let Some(start) = text.find('{') {
         let candidate = &text[start..];
-        // After other text, it may be a log of a message that belongs to another connection.
+        // An object that follows other text on its line may be a logged message of another connection.
         let is_prefixed = text[..start]
             .trim_end_matches(['[', ',', ' '])
             .ends_with(|last| last != '\n');
@@ -112,13 +113,13 @@ pub(super) fn is_json(output: &[u8]) -> bool {
             .all(|value| value.is_ok())
 }
 
-/// Reads the response to one request from the body or an event of its HTTP response.
+/// Parses the response to one request from an HTTP body or a server-sent event.
 pub(super) fn read(text: &str, id: &RequestId) -> Option<ServerJsonRpcMessage> {
     let pending = std::slice::from_ref(id);
     whole(text, pending).or_else(|| salvaged(text, pending).pop())
 }
 
-/// Returns the failure of a request whose outcome is unknown.
+/// Returns an error response for a request whose outcome is unknown.
 pub(super) fn invalid(id: &RequestId, problem: &str) -> ServerJsonRpcMessage {
     ServerJsonRpcMessage::error(
         ErrorData::internal_error(format!("it sent an invalid response: {problem}"), None),

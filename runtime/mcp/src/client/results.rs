@@ -1,13 +1,14 @@
-//! The result of a call as text. Images and audio are only named.
+//! Converts the result of a call to text. Images and audio are replaced by placeholders.
 
 use serde_json::Value;
 
-/// Returns the content, and the structured content unless it is the same. A program parses the text, so nothing is added to it.
+/// Returns the content, followed by the structured content if it differs. For a program, which parses the text, nothing
+/// is appended.
 pub(super) fn text_of(result: &Value, is_for_program: bool) -> String {
     let blocks = blocks_of(&result["content"]);
     let text = blocks.join("\n");
     let structured = &result["structuredContent"];
-    // SDKs wrap a value that is no object in one with a single key.
+    // SDKs wrap a non-object value in an object with a single key.
     let wrapped = structured
         .as_object()
         .filter(|fields| fields.len() == 1)

@@ -1,8 +1,9 @@
-//! What the client declares in each revision of the protocol.
+//! Adjusts the client's capabilities to the protocol revision.
 
 use rmcp::model::{ClientJsonRpcMessage, ClientRequest};
 
-/// Declares no questions in the older handshake, because a call of those revisions cannot be paused for an answer.
+/// Removes the elicitation capability from the older handshake, because a call in those revisions cannot be paused for
+/// an answer.
 pub(super) fn for_revision(mut message: ClientJsonRpcMessage) -> ClientJsonRpcMessage {
     if let ClientJsonRpcMessage::Request(sent) = &mut message
         && let ClientRequest::InitializeRequest(request) = &mut sent.request

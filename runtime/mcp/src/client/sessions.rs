@@ -1,7 +1,8 @@
-//! Keeps a call from running in another state of its server than the one in which it was asked for.
+//! Prevents a call from running against a different server state than its caller expects.
 //!
-//! A server may remember a selected project or a page. A new connection has none of that, and another task of the job may have
-//! changed it. Reads can be repeated to restore it. Writes cannot, so then a model is told, and for a program a person is asked.
+//! A server may remember a selected project or a page. A new connection has none of that state, and another task of the
+//! job may have changed it. Reads can be repeated to restore it, but writes cannot. If it cannot be restored, a model
+//! is notified, and a program's call needs a person's approval.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use serde_json::Value;
 use super::calls;
 use super::connection::Connection;
 
-/// Most reads that are repeated.
+/// Maximum number of reads that are repeated.
 const READS_MAX: usize = 64;
 
 /// A call that is about to be sent.
@@ -32,18 +33,18 @@ pub(super) struct NextCall<'a> {
     pub(super) is_write: bool,
 }
 
-/// What a job has done on one connection, and before it.
+/// A job's calls to one server, on the current connection and on earlier ones.
 #[derive(Default)]
 pub(super) struct Session {
     /// The successful calls on earlier connections, with their positions among the job's steps.
     lost: Vec<(usize, StepRow)>,
-    /// The number of the job's successful calls, on this connection too.
+    /// The number of the job's successful calls, including the ones on this connection.
     calls: usize,
     /// The position from which the lost calls were repeated.
     restored_from: Option<usize>,
-    /// The tasks that have been told of a loss, until they have read that.
+    /// The tasks that were notified of a lost session, until their model has responded to the notice.
     notified: BTreeSet<TaskId>,
-    /// The tasks that the earlier connections no longer concern.
+    /// The tasks that no longer depend on the state of earlier connections.
     ready: BTreeSet<TaskId>,
     /// The reads of each task, or `None` if its calls cannot be repeated.
     reads: BTreeMap<TaskId, Option<Vec<ToolCall>>>,
@@ -74,12 +75,12 @@ impl Session {
         })
     }
 
-    /// Whether the job has made calls that this session has not seen, as on another node.
+    /// Whether the job has made calls that this session has not seen, for example on another node.
     pub(super) const fn is_behind(&self, current: &Self) -> bool {
         self.calls < current.calls
     }
 
-    /// Notes a call that has succeeded; `read` is the call unless it is a write.
+    /// Records a successful call. `read` is the call, or `None` if it was a write.
     pub(super) fn note(&mut self, task_id: TaskId, read: Option<ToolCall>) {
         self.calls += 1;
         self.remember(task_id, read);
@@ -94,7 +95,8 @@ impl Session {
         }
     }
 
-    /// Brings the server into the state that a call expects, or returns the outcome of that call instead.
+    /// Restores the server state that a call expects. If that is not possible, returns the outcome to report instead of
+    /// sending the call.
     pub(super) async fn prepare(
         &mut self,
         call: &NextCall<'_>,
@@ -150,12 +152,14 @@ impl Session {
         {
             None => Ok(true),
             Some(Some(reads)) => repeat(call, reads).await,
-            // Parallel tasks on one server take turns all the time, so only a call that has waited for a person is held back.
+            // The calls of parallel tasks on one server interleave all the time, so only a call that has waited for
+            // approval is blocked.
             Some(None) => Ok(!was_approved(call).await.map_err(unsent)?),
         }
     }
 
-    /// Repeats the lost calls from a position on. Returns false if they are not all reads, or one fails now.
+    /// Repeats the lost calls, starting at position `from`. Returns false if they cannot be repeated, for example
+    /// because one is a write, or if one now fails.
     async fn repeat_lost(
         &mut self,
         call: &NextCall<'_>,
@@ -172,7 +176,7 @@ impl Session {
         for (_, step) in lost {
             let is_write =
                 tool_of(step, call.context, call.server).is_none_or(|(tool, _)| tool.effect.writes());
-            // A note says that the call ran with an approver's arguments.
+            // A note means that the call ran with arguments that an approver edited.
             if is_write
                 || decoded::<ToolOutput>(call.store, step.answer)
                     .await
@@ -212,7 +216,8 @@ async fn repeat(call: &NextCall<'_>, reads: &[ToolCall]) -> Result<bool, WriteOu
     Ok(true)
 }
 
-/// Returns the position of the last notice of a loss in a task's current attempt, and whether its model has responded since.
+/// Returns the position of the last lost-session notice in a task's current attempt, and whether its model has
+/// responded since.
 async fn notice(call: &NextCall<'_>) -> Result<Option<(usize, bool)>, StoreError> {
     let ToolContext { job_id, task_id, .. } = *call.context;
     let steps = call.store.steps(job_id).await?;

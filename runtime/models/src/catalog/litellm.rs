@@ -21,7 +21,7 @@ const RATES: [&str; 4] = [
 type Tier = [Option<Usd>; 4];
 
 impl PriceTable {
-    /// Converts `LiteLLM`'s table. Entries that are no language models, or that lack a token price, are left out.
+    /// Converts `LiteLLM`'s table, skipping entries that are not language models or have no token price.
     pub fn from_litellm(json: &str, date: String) -> Result<Self, TableError> {
         let listed: BTreeMap<String, Value> = serde_json::from_str(json)?;
         let mut models = BTreeMap::new();
@@ -29,7 +29,7 @@ impl PriceTable {
             let Some((provider, entry)) = fields["litellm_provider"].as_str().zip(entry(fields)) else {
                 continue;
             };
-            // For a hosted model, a zero usually stands for a price that the table does not know.
+            // For a hosted model, zero usually means that the price is unknown.
             let is_free = matches!(provider, "ollama" | "lemonade") || key.ends_with("free");
             if entry.price.usd_per_million_out == Usd(0) && !is_free {
                 continue;
@@ -63,7 +63,7 @@ fn entry(fields: &Value) -> Option<Entry> {
     let tiers = tiers(fields);
     let mut tiers = tiers.iter();
     let (_, [input, output, read, write]) = tiers.next()?;
-    // Several long-context tiers become one: the lowest threshold with the highest prices.
+    // Merge the long-context tiers into one, with the lowest threshold and the highest prices.
     let mut long: Option<(u64, Tier)> = None;
     for (above, tier) in tiers {
         let (_, dearest) = long.get_or_insert((*above, [*input, *output, None, None]));
@@ -96,7 +96,8 @@ fn entry(fields: &Value) -> Option<Entry> {
     })
 }
 
-/// Returns the tiers by the prompt length above which they apply. The table has them as suffixes, or as a list of ranges.
+/// Returns the price tiers, keyed by the prompt length above which they apply. `LiteLLM` encodes them as key suffixes
+/// or as a list of ranges.
 fn tiers(fields: &Value) -> BTreeMap<u64, Tier> {
     let mut tiers = BTreeMap::from([(0, tier(fields, ""))]);
     for key in fields.as_object().into_iter().flat_map(|fields| fields.keys()) {

@@ -1,4 +1,4 @@
-//! A dated table of prices and limits: the format of the built-in table, and of the one that `anthill prices import` stores.
+//! The format of price tables, both the built-in one and the one that `anthill prices import` stores.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -19,11 +19,11 @@ pub struct PriceTable {
     pub(super) models: BTreeMap<String, Entry>,
 }
 
-/// One model of a table.
+/// The price and limits of one model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) price: PriceConfig,
-    /// Announced prices, by their first day in UTC.
+    /// Announced price changes, keyed by the UTC date on which they take effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) changes: BTreeMap<String, PriceConfig>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,16 +32,15 @@ pub(super) struct Entry {
     pub(super) output_tokens_max: Option<u32>,
 }
 
-/// Failed to read a price table.
+/// An error reading a price table.
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
-    /// It is not the expected JSON.
     #[error("invalid JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// A newer version wrote it.
+    /// The table was written by a newer version of anthill.
     #[error("it has format {0}, but this version supports up to {FORMAT}")]
     TooNew(u32),
-    /// It lists nothing of use.
+    /// The table lists no language model with token prices.
     #[error("it lists no language model with token prices")]
     Empty,
 }
@@ -55,7 +54,7 @@ impl PriceTable {
         &TABLE
     }
 
-    /// Reads a stored table.
+    /// Parses a stored table.
     pub fn parse(json: &str) -> Result<Self, TableError> {
         #[derive(Deserialize)]
         struct Head {
@@ -67,7 +66,7 @@ impl PriceTable {
         }
     }
 
-    /// Returns a model's entry, its price at a time, and the day on which that price was known to hold.
+    /// Returns a model's entry, its price at `now`, and the date on which that price was known to be valid.
     pub(super) fn find(&self, name: &str, now: &str) -> Option<(&Entry, PriceConfig, &str)> {
         let entry = self.models.get(name)?;
         Some(
@@ -78,7 +77,6 @@ impl PriceTable {
         )
     }
 
-    /// Returns the number of its models.
     pub fn count(&self) -> usize {
         self.models.len()
     }

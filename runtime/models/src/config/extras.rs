@@ -1,4 +1,4 @@
-//! Options of single models, and the body fields, headers and query that a provider or a model adds to requests.
+//! Per-model options, and the body fields, headers and query parameters that a provider or model adds to requests.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use super::ProviderConfig;
 
-/// Body fields that budgets and the conversation depend on.
+/// Body fields that cannot be overridden, because budgets and the conversation depend on them.
 const OWN_FIELDS: [&str; 12] = [
     "model",
     "messages",
@@ -47,16 +47,16 @@ pub struct ModelOptions {
     pub context_tokens: Option<u32>,
     /// The largest output limit that the model accepts, in tokens. Default: from the price table.
     pub output_tokens_max: Option<u32>,
-    /// Fields merged into the body of every request, over the provider's. Default: none.
+    /// Fields merged into the body of every request, overriding the provider's. Default: none.
     pub body: Map<String, Value>,
-    /// Headers added to every request, over the provider's. Default: none.
+    /// Headers added to every request, overriding the provider's. Default: none.
     pub headers: BTreeMap<String, String>,
-    /// Query parameters added to every request, over the provider's. Default: none.
+    /// Query parameters added to every request, overriding the provider's. Default: none.
     pub query: BTreeMap<String, String>,
 }
 
 impl ModelOptions {
-    /// Returns what the model adds to every request.
+    /// Returns the body fields, headers and query parameters that the model adds to every request.
     pub(crate) const fn extras(&self) -> Extras<'_> {
         Extras {
             body: &self.body,
@@ -65,7 +65,7 @@ impl ModelOptions {
         }
     }
 
-    /// Checks the options of the model with this name.
+    /// Validates these options for the model named `model`.
     pub(super) fn check(
         &self,
         model: &str,
@@ -96,7 +96,6 @@ impl ModelOptions {
     }
 }
 
-/// Additions to a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Extras<'a> {
     pub(super) body: &'a Map<String, Value>,
@@ -150,7 +149,7 @@ impl Extras<'_> {
         }
     }
 
-    /// Sets the query parameters, replacing those of the same name.
+    /// Sets the query parameters, replacing any with the same name.
     pub(crate) fn add_query(self, url: &mut Url) {
         if self.query.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Prices as people write them.
+//! Prices as written in the configuration.
 
 use anthill_contracts::job::budget::Usd;
 use anthill_contracts::ports::model::{Price, Rates};
@@ -62,7 +62,8 @@ impl From<PriceConfig> for Price {
     }
 }
 
-/// An omitted cache price errs on the high side: no discount for reads, and the vendors' usual surcharge for writes.
+/// Builds the rates. Omitted cache prices err on the high side: no discount for reads, and the vendors' typical 25%
+/// surcharge for writes.
 fn rates(Usd(input): Usd, Usd(output): Usd, [read, write]: [Option<Usd>; 2]) -> Rates {
     Rates {
         input,

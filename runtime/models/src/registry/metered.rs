@@ -1,4 +1,4 @@
-//! Counts what goes through a provider, whichever it is, so that no provider can forget to.
+//! A provider wrapper that records metrics, so that no provider has to do so itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::metrics::{
     CACHE_SAVED_DOLLARS, CACHE_TOKENS_TOTAL, REQUEST_SECONDS, REQUESTS_TOTAL, TOKENS_TOTAL, provider_known,
 };
 
-/// A provider with counters around it.
+/// A provider that records request, token and cache metrics for `inner`.
 pub(crate) struct Metered {
     name: String,
     inner: Arc<dyn Provider>,
@@ -24,7 +24,6 @@ pub(crate) struct Metered {
 }
 
 impl Metered {
-    /// Puts the counters around a provider.
     pub(crate) fn wrap(name: &str, inner: Arc<dyn Provider>, clock: &Arc<dyn Clock>) -> Arc<dyn Provider> {
         provider_known(name);
         Arc::new(Self {

@@ -1,6 +1,7 @@
-//! Sends requests that share a long prefix to the same server and slot, where a self-hosted model still has it in its KV cache.
+//! Prefix affinity: routes requests that share a long prefix to the same server and slot, whose KV cache may still hold
+//! it.
 //!
-//! The place follows from a hash of the prefix alone, so all nodes of a cluster agree without talking to each other.
+//! The choice depends only on a hash of the prefix, so all nodes of a cluster agree without coordination.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,21 +12,23 @@ use anthill_contracts::ports::model::{Message, ModelRequest};
 
 use crate::config::ProviderConfig;
 
-/// Bytes at the start of a prompt that decide its place, about 1 000 tokens. A shorter prompt is cheap to evaluate again.
+/// The number of leading prompt bytes that determine the placement, about 1,000 tokens. A shorter prompt is cheap to
+/// evaluate again.
 const PREFIX_BYTES: usize = 4096;
 
-/// Requests in flight at one place beyond which further ones spill to the next, so that a large map still uses every slot.
+/// Maximum number of requests in flight per placement before further ones spill over to the next, so that a large map
+/// still uses every slot.
 const QUEUE_MAX: usize = 8;
 
-/// How long a server is avoided after it has failed.
+/// The time for which a server is avoided after a failure.
 const AVOIDED_FOR: Duration = Duration::from_secs(10);
 
-/// A server, by its position in the configuration, and one of its slots.
+/// A server and, optionally, one of its slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Placement {
     /// 0 for `base_url`, then the `replicas`.
     pub(crate) server: usize,
-    /// The slot; `None` leaves it to the server.
+    /// `None` lets the server choose.
     pub(crate) slot: Option<u32>,
 }
 
@@ -39,14 +42,14 @@ struct State {
     avoided_until: BTreeMap<usize, Duration>,
 }
 
-/// A request in flight at its place.
+/// Counts a request as in flight at its placement until dropped.
 pub(crate) struct Seat<'a> {
     affinity: &'a Affinity,
     pub(crate) placement: Placement,
 }
 
 impl Affinity {
-    /// Chooses the place of a try.
+    /// Chooses the server and slot for an attempt.
     pub(crate) fn seat(&self, config: &ProviderConfig, request: &ModelRequest, now: Duration) -> Seat<'_> {
         let has_choice = !config.replicas.is_empty() || config.slots.is_some();
         let prefix = has_choice.then(|| prefix_of(request)).flatten();
@@ -64,7 +67,7 @@ impl Affinity {
                 .filter(|until| now < **until)
                 .copied();
             let load = state.in_flight.get(place).copied().unwrap_or(0);
-            // Rendezvous hashing: a server that is added or avoided moves only its own prefixes.
+            // Rendezvous hashing: adding or avoiding a server moves only that server's prefixes.
             let draw = prefix.map(|prefix| {
                 Digest::of_parts([prefix.as_bytes().as_slice(), format!("{place:?}").as_bytes()])
             });
@@ -88,7 +91,7 @@ impl Affinity {
 }
 
 impl Seat<'_> {
-    /// Notes that its server has failed.
+    /// Avoids this server for [`AVOIDED_FOR`] after it has failed.
     pub(crate) fn avoid(&self, now: Duration) {
         self.affinity
             .lock()
@@ -107,7 +110,7 @@ impl Drop for Seat<'_> {
     }
 }
 
-/// Returns the hash of the start of a prompt, if that is long.
+/// Returns the hash of the prompt's prefix, or `None` if the prompt is shorter than [`PREFIX_BYTES`].
 fn prefix_of(request: &ModelRequest) -> Option<Digest> {
     let tools = request.tools.iter().map(|tool| tool.description.as_str());
     let raw = request

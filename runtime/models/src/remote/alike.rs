@@ -1,36 +1,36 @@
-//! Refusals that are all alike.
+//! Detection of account-wide rejections.
 //!
-//! A request that is refused is the failure of what it asked: a document, say. But providers refuse a whole account in
-//! the same form and in words that no list holds. What several different requests in a row are told in the same words
-//! is about none of them, so it is taken for the account. Any answer in between says that the account is served.
+//! A rejection normally concerns one request, such as one document. But providers report account problems in the same
+//! form, with messages that no list can cover. So if several different requests in a row are rejected with the same
+//! message, the account is assumed to be the cause. Any successful response resets the streak.
 //!
-//! Rejected: asking something harmless to find out. It would cost money that no budget has reserved.
+//! No harmless test request is sent, because it would cost money that no budget has reserved.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Mutex, PoisonError};
 
-/// How many different requests have to be refused alike where the provider has answered none yet.
+/// The streak length that indicates an account problem if no request has succeeded yet.
 const ALIKE_MIN: usize = 3;
 
-/// How many where it has: the account was served, and a folder may hold several documents that it refuses.
+/// The streak length after a success. It is higher because the account has worked, and a folder may hold several
+/// documents that the provider rejects.
 const ALIKE_AFTER_ANSWERS_MIN: usize = 12;
 
-/// The refusals of one provider since its last answer.
+/// Tracks a provider's rejections since its last successful response.
 #[derive(Default)]
 pub(crate) struct Alike(Mutex<Row>);
 
-/// Requests that were refused in the same words, by their hashes.
+/// The hashes of consecutive requests that were rejected with the same message.
 #[derive(Default)]
 struct Row {
     words: String,
     requests: BTreeSet<u64>,
-    /// Whether there was an answer before.
     is_served: bool,
 }
 
 impl Alike {
-    /// Takes in an answer.
+    /// Resets the streak.
     pub(crate) fn answered(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Row {
             is_served: true,
@@ -38,7 +38,8 @@ impl Alike {
         };
     }
 
-    /// Takes in a refusal of this request in these words, and answers whether it concerns every request.
+    /// Records that the request `body` was rejected with the message `words`. Returns whether the rejection appears to
+    /// be account-wide.
     pub(crate) fn refused(&self, body: &str, words: &str) -> bool {
         let words = without_numbers(words);
         let mut row = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -54,7 +55,7 @@ impl Alike {
         } else {
             ALIKE_MIN
         };
-        // One request that is asked again and again says nothing of others, nor does it need more room.
+        // Retries of one request count once, and the set never grows beyond the threshold.
         if row.requests.len() < alike_min {
             let mut hasher = DefaultHasher::new();
             body.hash(&mut hasher);
@@ -64,7 +65,7 @@ impl Alike {
     }
 }
 
-/// The words without those that hold a digit: times, and the ids that gateways give each request.
+/// Removes the words that contain a digit, such as timestamps and the request IDs of gateways.
 fn without_numbers(words: &str) -> String {
     let is_plain = |word: &&str| !word.contains(|c: char| c.is_ascii_digit());
     words.split(' ').filter(is_plain).collect::<Vec<_>>().join(" ")

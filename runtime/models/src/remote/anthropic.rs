@@ -1,7 +1,7 @@
-//! Anthropic Messages.
+//! The Anthropic Messages protocol.
 //!
-//! Roles must alternate there, so turns of the same side are put into one message; the outcomes of tools belong to the
-//! user's side. Blocks of an answer are told apart by their index, whatever order they arrive in.
+//! Roles must alternate, so consecutive turns with the same role are merged into one message. Tool results have the
+//! user role. Response blocks are identified by their index and may arrive in any order.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use super::wire::Wire;
 /// The types of the blocks that hold reasoning.
 const THOUGHTS: [&str; 2] = ["thinking", "redacted_thinking"];
 
-/// The number of blocks before a marker within which Anthropic finds an earlier entry. A response with many calls adds more.
+/// The number of blocks before a cache marker that Anthropic searches for an earlier cache entry. A response with many
+/// tool calls adds more blocks than this.
 const LOOKBACK_BLOCKS: usize = 20;
 
 /// Returns the body of a request.
@@ -115,18 +116,18 @@ fn blocks(wire: &Wire<'_>, position: usize, turn: &Message) -> (&'static str, Ve
     }
 }
 
-/// One block of an answer.
+/// A content block of a response.
 enum Block {
-    /// Text of this many bytes.
+    /// Text, with its length in bytes.
     Text(usize),
     Call,
-    /// Reasoning, which goes back as it came.
+    /// Reasoning, which is sent back unchanged in later requests.
     Thought(Map<String, Value>),
-    /// Anything else that is no part of the answer.
+    /// Any other block. It is not part of the response.
     Other,
 }
 
-/// One answer in the making.
+/// Assembles a response from Anthropic's stream events.
 #[derive(Default)]
 pub(crate) struct Stream {
     parts: Parts,
@@ -137,11 +138,11 @@ pub(crate) struct Stream {
 impl Stream {
     fn start(&mut self, message: &Value) {
         self.parts.identify(message);
-        // Of the answer, nothing is written yet: its count there is a placeholder.
+        // No output exists yet, so the output token count is only a placeholder.
         self.count(&message["usage"], None);
     }
 
-    /// A message that was not streamed.
+    /// Handles a complete message that was not streamed.
     fn whole(&mut self, message: &Value, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<(), Failure> {
         self.start(message);
         self.count_all(&message["usage"]);
@@ -168,9 +169,9 @@ impl Stream {
         self.count(usage, count(usage, "/output_tokens"));
     }
 
-    /// Counts are cumulative; what was read from the cache or written to it is counted apart from the rest.
+    /// Records token usage. Anthropic's counts are cumulative, and its input count excludes cache reads and writes.
     fn count(&mut self, usage: &Value, tokens_out: Option<u64>) {
-        // The totals cover only the iterations of the message itself, and not a compaction.
+        // The totals cover only the message's own iterations, and exclude compactions.
         let others = usage["iterations"]
             .as_array()
             .into_iter()
@@ -231,7 +232,8 @@ impl Stream {
                     index: Some(index),
                     id: start["id"].as_str(),
                     name: start["name"].as_str(),
-                    // Most providers send an empty input first and the arguments as deltas; some send them whole.
+                    // Providers normally send an empty input first and the arguments as deltas. Some send the complete
+                    // arguments here.
                     args: Some(&start["input"])
                         .filter(|input| input.as_object().is_some_and(|input| !input.is_empty())),
                     whole: None,
@@ -312,7 +314,7 @@ impl Assembly for Stream {
                 self.end(&data["delta"]);
             }
             "message_stop" => return Ok(Progress::Ended),
-            // Pings, ends of blocks, and events that are added to the protocol later.
+            // Pings, block ends, and event types added to the protocol in the future.
             _ => {}
         }
         Ok(Progress::More)

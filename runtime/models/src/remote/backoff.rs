@@ -1,9 +1,10 @@
-//! How long to wait before the next try.
+//! Exponential backoff with full jitter.
 //!
-//! Exponential with full jitter: many workers that failed together must not come back together. What the provider asks
-//! for is honoured, up to the configured bound, and spread a little upwards for the same reason. Rejected: a crate for
-//! retries, such as `backon`. It also decides whether to try again, and that follows from the provider's answer here; what
-//! would be left of it is one multiplication.
+//! Jitter keeps workers that failed together from retrying together. A delay that the provider requests is honored up
+//! to the configured maximum, and lengthened slightly at random for the same reason.
+//!
+//! A retry crate such as `backon` is not used. Whether to retry depends on the provider's response here, so the crate
+//! would contribute only one multiplication.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +17,13 @@ use crate::config::ProviderConfig;
 const SPREAD_DIVISOR: u32 = 10;
 const DOUBLINGS_MAX: u32 = 16;
 
-/// The waits of one provider.
+/// The backoff settings of one provider.
 pub(crate) struct Backoff {
     first: Duration,
     max: Duration,
 }
 
 impl Backoff {
-    /// The waits that the configuration says.
     pub(crate) fn new(config: &ProviderConfig) -> Self {
         Self {
             first: config.retry_wait_first.duration(),
@@ -31,11 +31,11 @@ impl Backoff {
         }
     }
 
-    /// The wait after this many tries.
+    /// Returns the delay after `attempt` attempts. `asked` is the delay that the provider requested, if any.
     pub(crate) fn wait(&self, attempt: u32, asked: Option<Duration>) -> Duration {
         match asked {
             Some(asked) => {
-                // Bounded first: a provider may ask for more than a duration can hold.
+                // Clamp first, because a provider may request a delay that would overflow a `Duration`.
                 let asked = asked.min(self.max);
                 let spread = (asked / SPREAD_DIVISOR).mul_f64(fastrand::f64());
                 asked.saturating_add(spread).min(self.max)
@@ -50,7 +50,7 @@ impl Backoff {
     }
 }
 
-/// What a provider asks for, in any of the forms in use; nothing where the header is absent or makes no sense.
+/// Returns the retry delay that the headers request in any common format, or `None` if it is missing or invalid.
 pub(crate) fn retry_after(headers: &HeaderMap, clock: &Arc<dyn Clock>) -> Option<Duration> {
     anthill_text::retry_after::asked(|name| headers.get(name)?.to_str().ok(), clock.now())
 }

@@ -1,84 +1,82 @@
-//! Keeps requests from a provider that is out of order, and finds out when it is back.
+//! A circuit breaker that pauses requests during a provider outage and detects recovery.
 //!
-//! The breaker opens when most of the latest tries failed for reasons that may pass. Then one try at a time goes out,
-//! after waits that grow, and the breaker closes when some in a row were answered. Refusals are answers: waiting would not
-//! change them.
+//! The breaker opens when most recent attempts failed with transient errors. It then allows one probe at a time, with
+//! growing delays, and closes after consecutive successes. A rejection counts as a success, because waiting would not
+//! change it. The window counts attempts and not time, so that it also works for a model that is called twice an hour.
 //!
-//! For a request behind which a person waits it does not open before the provider has answered once. What never answered is more
-//! often a wrong address than an outage, and the person should hear of that at once. The jobs of a daemon wait instead, and the
-//! first request whose tries are used up opens it for them. Rejected: a count in time. A model that is asked twice an hour fails
-//! no less.
+//! For interactive requests, the breaker does not open until the provider has responded once. A provider that never
+//! responded more likely has a wrong address than an outage, and the user should learn that at once. A daemon's jobs
+//! wait instead, and the first request that exhausts its retries opens the breaker.
 //!
-//! In a fleet one node probes for all. The others wait for their turn, which comes only when those before them say nothing more,
-//! or when they have waited long enough: what holds for another node may not hold for this one.
+//! In a fleet, one node probes for all. Another node probes only if the nodes before it fall silent or if it has waited
+//! long enough, because an outage may not affect all nodes alike.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many tries are looked at.
+/// The number of recent attempts that the breaker considers.
 const RECENT: usize = 20;
-/// How many answers in a row end an outage.
+/// The number of consecutive successful probes that end an outage.
 const ANSWERS: u32 = 2;
 /// The wait before the first probe.
 const PROBE_WAIT_FIRST: Duration = Duration::from_secs(1);
-/// Longest wait between a probe that failed and the next.
+/// Maximum delay between a failed probe and the next one.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Longest time for which probes are left to other nodes, where the latest try of this one failed too.
+/// Maximum time to leave probing to other nodes if this node's latest attempt failed too.
 const LEFT_MAX: Duration = Duration::from_mins(1);
-/// The same where it did not.
+/// Maximum time to leave probing to other nodes if only they have seen the outage.
 const DOUBTED_MAX: Duration = Duration::from_secs(10);
-/// How long after the beginning of an outage the word of other nodes begins no other one.
+/// The time after an outage starts during which reports from other nodes cannot start another one.
 const HEED_AGAIN: Duration = Duration::from_mins(10);
 
-/// The breaker of one model.
+/// The circuit breaker of one model.
 #[derive(Default)]
 pub(crate) struct Breaker {
-    /// Which of the latest tries failed.
+    /// The outcomes of recent attempts, with `true` for a failure.
     recent: VecDeque<bool>,
-    /// Whether the provider is taken to be there.
+    /// Whether the provider is assumed to exist, so that failures may open the breaker.
     is_trusted: bool,
     outage: Option<Outage>,
-    /// When this node may probe, where others go first.
+    /// The time at which this node may probe if other nodes are ahead of it.
     turn: Duration,
-    /// From when on the word of others begins an outage.
+    /// The earliest time at which reports from other nodes can start an outage.
     heeds_from: Duration,
 }
 
-/// What a try is to the breaker.
+/// The breaker's classification of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Attempt {
-    /// One of many.
+    /// Started while the breaker was closed.
     Usual,
-    /// The only one during an outage.
+    /// The single attempt allowed at a time during an outage.
     Probe,
 }
 
-/// The time while the breaker is open.
+/// The state of an open breaker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Outage {
     /// When the breaker opened.
     pub(crate) since: Duration,
-    /// The last failure.
+    /// The message of the latest failure.
     pub(crate) reason: String,
-    /// When the next probe may go out.
+    /// The earliest time for the next probe.
     pub(crate) next: Duration,
-    /// When it goes out whatever the other nodes do.
+    /// The time after which this node probes regardless of other nodes.
     latest: Duration,
     wait: Duration,
     is_probed: bool,
     answers: u32,
-    /// Whether a try of this node has failed, and not only those of others.
+    /// Whether this node has seen a failure itself, and not only received reports from others.
     is_seen: bool,
 }
 
 impl Breaker {
-    /// The outage, while there is one.
     pub(crate) fn outage(&self) -> Option<&Outage> {
         self.outage.as_ref()
     }
 
-    /// How long a try has to wait; zero where it may go out.
+    /// Returns how long an attempt must wait, or zero if it may be sent now.
     pub(crate) fn wait(&self, now: Duration) -> Duration {
         match &self.outage {
             None => Duration::ZERO,
@@ -87,7 +85,8 @@ impl Breaker {
         }
     }
 
-    /// Goes by what other nodes find: `turn` is when this one may probe, where some of them find the provider out of order.
+    /// Applies the reports of other nodes. If any of them reports an outage, `turn` is the time at which this node may
+    /// probe.
     pub(crate) fn heed(&mut self, now: Duration, turn: Option<Duration>) {
         self.turn = turn.unwrap_or_default();
         match (self.outage.as_ref().map(|outage| outage.is_seen), turn) {
@@ -99,13 +98,13 @@ impl Breaker {
         }
     }
 
-    /// How long the provider is left alone, where this node has seen itself that it is out of order.
+    /// Returns the time until the next probe, if this node has confirmed the outage itself.
     pub(crate) fn closed_for(&self, now: Duration) -> Option<Duration> {
         let outage = self.outage.as_ref().filter(|outage| outage.is_seen)?;
         Some(outage.next.saturating_sub(now))
     }
 
-    /// Takes in that a try goes out.
+    /// Records the start of an attempt and returns its kind.
     pub(crate) fn begin(&mut self) -> Attempt {
         match &mut self.outage {
             None => Attempt::Usual,
@@ -116,21 +115,21 @@ impl Breaker {
         }
     }
 
-    /// Takes in that the outcome of a probe will not be known.
+    /// Records that the current probe ended without an outcome.
     pub(crate) fn abandoned(&mut self) {
         if let Some(outage) = &mut self.outage {
             outage.is_probed = false;
         }
     }
 
-    /// Takes in that the provider has answered, and says whether that ends the outage.
+    /// Records a response from the provider. Returns whether it ends an outage.
     pub(crate) fn answered(&mut self, attempt: Attempt) -> bool {
         self.is_trusted = true;
         let Some(outage) = &mut self.outage else {
             self.note(false);
             return false;
         };
-        // What went out before the outage decides nothing.
+        // An attempt that started before the outage cannot end it.
         if attempt == Attempt::Usual {
             return false;
         }
@@ -144,7 +143,7 @@ impl Breaker {
         is_over
     }
 
-    /// Takes in that a try failed for a reason that may pass, and says whether that begins an outage.
+    /// Records a transient failure. Returns whether it starts an outage.
     pub(crate) fn failed(&mut self, now: Duration, attempt: Attempt, reason: String) -> bool {
         if let Some(outage) = &mut self.outage {
             if attempt == Attempt::Probe {
@@ -167,13 +166,13 @@ impl Breaker {
         begins
     }
 
-    /// Takes the provider to be there, also where it has never answered.
+    /// Allows failures to open the breaker even if the provider has never responded.
     pub(crate) fn trust(&mut self) {
         self.is_trusted = true;
     }
 
-    /// Takes in that a request has no retries left, and says whether that begins an outage: where as many tries as one request has
-    /// failed in a row, and no other request was answered meanwhile.
+    /// Records that a request has exhausted its retries. Returns whether this starts an outage, which requires more
+    /// than `retries_max` consecutive failures with no success in between.
     pub(crate) fn used_up(&mut self, now: Duration, retries_max: u32, reason: String) -> bool {
         let in_a_row = self.recent.iter().rev().take_while(|is_failure| **is_failure);
         let begins = self.outage.is_none() && in_a_row.count() > retries_max as usize;

@@ -1,9 +1,9 @@
-//! Tool calls from the pieces in which servers send them.
+//! Assembly of tool calls from streamed fragments.
 //!
-//! The rule is that pieces of one call share an index and only the first has an id and a name. Servers in use break
-//! each part of it: two calls share an index and differ in their ids; a name is repeated with each piece; ids are left
-//! out or given twice; arguments are an object, a text within a text, or are sent whole again at the end. What a piece
-//! belongs to is decided from all that it says, and the arguments are read when all of them are there.
+//! In theory, the fragments of one call share an index, and only the first has an ID and a name. Real servers break
+//! every part of this rule: two calls share an index and differ by ID; the name is repeated in each fragment; IDs are
+//! missing or duplicated; arguments are an object, are double-encoded, or are resent in full at the end. So all fields
+//! of a fragment are used to decide which call it belongs to, and the arguments are parsed only at the end.
 
 use std::collections::BTreeSet;
 
@@ -15,47 +15,44 @@ use super::failure::Failure;
 use super::sse::Balance;
 use super::state;
 
-/// Most characters of a tool's name; the limit of both protocols.
+/// Maximum length of a tool name in both protocols.
 const NAME_CHARS_MAX: usize = 64;
 
-/// Most characters of a call's id that go back to a server.
+/// Maximum length of a call ID that is sent back to a server.
 const ID_CHARS_MAX: usize = 64;
 
-/// What goes back in place of a name without any letter.
+/// The replacement for a tool name that has no valid characters.
 const NAMELESS: &str = "unnamed_tool";
 
-/// Most tool calls of one answer; more is a defect of the provider or of the model.
+/// Maximum number of tool calls in one response. More indicates a faulty provider or model.
 pub(crate) const CALLS_MAX: usize = 128;
 
-/// A tool call as it came.
+/// A tool call as the server sent it.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct RawCall {
-    /// The id that the model gave it.
     pub(crate) id: String,
-    /// The tool's name.
     pub(crate) name: String,
-    /// The arguments, JSON if all is well.
+    /// The arguments, which may not be valid JSON.
     pub(crate) args: String,
-    /// Fields that go back with it.
+    /// Provider-specific fields that must be sent back with the call.
     pub(crate) state: Map<String, Value>,
 }
 
-/// One piece of a call.
+/// A streamed fragment of a tool call.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Piece<'a> {
-    /// Which call of the answer, where the server says so.
+    /// The position of the call in the response.
     pub(crate) index: Option<u64>,
-    /// Its id, where the server says so.
     pub(crate) id: Option<&'a str>,
-    /// Its name, or more of it.
+    /// All or part of the tool name.
     pub(crate) name: Option<&'a str>,
-    /// Its arguments, or more of them.
+    /// All or part of the arguments.
     pub(crate) args: Option<&'a Value>,
-    /// The whole piece, for the fields in it that go back with the call.
+    /// The fragment's full JSON, for the fields that must be sent back with the call.
     pub(crate) whole: Option<&'a Value>,
 }
 
-/// The calls of one answer in the making.
+/// Assembles the tool calls of one response.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
     building: Vec<Building>,
@@ -67,7 +64,7 @@ struct Building {
     id: String,
     name: String,
     args: String,
-    /// Where the last piece of `args` begins.
+    /// The offset of the last fragment in `args`.
     last: usize,
     balance: Balance,
     /// Whether its tool takes free text instead of JSON.
@@ -76,12 +73,11 @@ struct Building {
 }
 
 impl Calls {
-    /// Whether there are none.
     pub(crate) fn is_empty(&self) -> bool {
         self.building.iter().all(Building::is_blank)
     }
 
-    /// Returns the size of their names and arguments.
+    /// Returns the total size of the calls' names and arguments.
     pub(crate) fn bytes(&self) -> usize {
         self.building
             .iter()
@@ -89,7 +85,7 @@ impl Calls {
             .sum()
     }
 
-    /// Takes in a piece.
+    /// Adds a fragment to the call that it continues, or starts a new call.
     pub(crate) fn piece(&mut self, piece: Piece<'_>) -> Result<(), Failure> {
         let piece = Piece {
             id: piece.id.filter(|id| !id.is_empty()),
@@ -113,7 +109,7 @@ impl Calls {
         Ok(())
     }
 
-    /// The calls, in the model's order.
+    /// Returns the calls in the model's order.
     pub(crate) fn finish(mut self) -> Vec<RawCall> {
         self.building.sort_by_key(|call| call.index);
         self.building
@@ -125,14 +121,14 @@ impl Calls {
 }
 
 impl Piece<'_> {
-    /// Whether it says which call it belongs to.
+    /// Whether the fragment identifies its call by index or ID.
     const fn is_addressed(&self) -> bool {
         self.index.is_some() || self.id.is_some()
     }
 }
 
 impl Building {
-    /// Whether a piece is more of this call.
+    /// Whether `piece` continues this call.
     fn owns(&self, piece: &Piece<'_>) -> bool {
         let same_index = match (self.index, piece.index) {
             (Some(own), Some(index)) => own == index,
@@ -142,16 +138,16 @@ impl Building {
             Some(id) if !self.id.is_empty() => Some(self.id == id),
             _ => None,
         };
-        // A name behind whole arguments begins the next call, unless all of it is only said once more.
+        // A name after complete arguments starts the next call, unless the fragment only repeats this one.
         let begins_next = piece.name.is_some() && self.is_whole() && !self.is_repeated_by(piece);
         match same_id {
-            // A new id names a new call, unless it comes without a name: then a server draws ids for each piece.
+            // A new ID starts a new call, unless it has no name: some servers generate an ID for each fragment.
             Some(false) => same_index && piece.index.is_some() && piece.name.is_none(),
             Some(true) | None => same_index && !begins_next,
         }
     }
 
-    /// Whether an addressed piece says what is there already.
+    /// Whether `piece` has an index or ID and only repeats this call's name and arguments.
     fn is_repeated_by(&self, piece: &Piece<'_>) -> bool {
         let same_name = piece.name.is_none_or(|name| name == self.name);
         let same_args = match piece.args {
@@ -164,7 +160,7 @@ impl Building {
         piece.is_addressed() && same_name && same_args
     }
 
-    /// Whether its pieces had no content, so that it is no call.
+    /// Whether the call has no ID, name or arguments, and should be ignored.
     const fn is_blank(&self) -> bool {
         self.name.is_empty() && self.args.is_empty() && self.id.is_empty()
     }
@@ -192,7 +188,8 @@ impl Building {
         }
     }
 
-    /// A name that is repeated is one name, also where each piece has a little more of it.
+    /// Extends the name. A fragment that starts with the current name replaces it, because some servers repeat the name
+    /// or resend it as it grows.
     fn take_name(&mut self, name: &str) {
         if name.starts_with(self.name.as_str()) {
             name.clone_into(&mut self.name);
@@ -214,7 +211,7 @@ impl Building {
 
     fn finish(self) -> RawCall {
         let is_value = |text: &str| serde_json::from_str::<Value>(text).is_ok();
-        // Arguments that were sent whole again at the end, or once more with each piece.
+        // Some servers resend the full arguments at the end, or with every fragment.
         let last = &self.args[self.last..];
         let args = if !self.is_custom
             && last.trim_start().starts_with('{')
@@ -234,11 +231,12 @@ impl Building {
     }
 }
 
-/// The calls as the runtime takes them: with ids that no earlier call of the conversation has, and names that either
-/// are those of tools that there are or can at least be sent back.
+/// Converts raw calls for the runtime. Each gets an ID that is unique in the conversation, and a name that matches a
+/// tool or is at least valid to send back.
 pub(crate) fn finished(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<ToolCall> {
     if request.raw.is_some() {
-        // A client gets the calls as they are, and finds their reasoning by them.
+        // Clients of the model endpoint get the calls unchanged, because the calls are later used to look up their
+        // reasoning.
         let calls = calls.into_iter().map(|call| ToolCall {
             args: anthill_endpoint::references::arguments_of(&call.args),
             call: call.id,
@@ -266,7 +264,7 @@ pub(crate) fn finished(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<ToolC
 
 fn unique(id: &str, taken: &mut BTreeSet<String>, next: &mut usize) -> String {
     let id = id.trim();
-    // Strict servers take fewer; `.` and `:` stand in the ids of models that read them again.
+    // Strict servers accept fewer characters, but some models put `.` and `:` in their IDs and parse them again later.
     let is_id_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | ':');
     let is_sendable = !id.is_empty() && id.len() <= ID_CHARS_MAX && id.chars().all(is_id_char);
     if is_sendable && taken.insert(id.to_owned()) {
@@ -281,8 +279,10 @@ fn unique(id: &str, taken: &mut BTreeSet<String>, next: &mut usize) -> String {
     }
 }
 
-/// The tool that a name means: as it stands, or as one word of what models put around it. A name that means none keeps
-/// only the characters that servers take back, so that the model can be told what there is.
+/// Resolves `name` to a tool, either as a whole or by one of its words, because models add text around names.
+///
+/// An unknown name is reduced to the characters that servers accept, so that the model can be sent the list of
+/// available tools.
 fn tool_name(name: &str, tools: &[ToolSpec]) -> String {
     let known = |name: &str| {
         let exact = tools.iter().find(|tool| tool.name == name);
@@ -306,14 +306,15 @@ fn tool_name(name: &str, tools: &[ToolSpec]) -> String {
     })
 }
 
-/// Arguments that are no JSON go on as a string, so that the tool's schema refuses them where the model can see it.
+/// Parses the arguments. Invalid JSON is passed on as a string, so that the tool's schema rejects it and the model sees
+/// the error.
 fn arguments(args: &str) -> Value {
     let text = args.trim();
     if text.is_empty() {
         return Value::Object(Map::new());
     }
     match serde_json::from_str(text) {
-        // A text that holds the object: encoded once too often.
+        // The object may be double-encoded.
         Ok(Value::String(inner)) => match serde_json::from_str(&inner) {
             Ok(object @ Value::Object(_)) => object,
             _ => Value::String(inner),

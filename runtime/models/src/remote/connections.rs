@@ -1,7 +1,7 @@
-//! Decides whether requests to a provider reuse connections.
+//! Connection reuse for requests to a provider.
 //!
-//! Some servers offer keep-alive and then close the connection after each streamed response. The next request is already on it and
-//! is lost, and a lost request is booked at its maximum.
+//! Some servers offer keep-alive but close the connection after each streamed response. The next request has already
+//! been sent on that connection, so it is lost and charged at its worst-case cost.
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -10,7 +10,8 @@ use reqwest::Client;
 
 use crate::config::ConfigError;
 
-/// How long a loss turns reuse off for a server with TLS, where a new connection is expensive and a loss is usually an accident.
+/// The time for which a lost request disables reuse on a TLS server, where new connections are expensive and losses are
+/// usually accidental.
 const TLS_PAUSE: Duration = Duration::from_mins(10);
 
 /// Builds a client that keeps at most this many idle connections.
@@ -41,12 +42,12 @@ impl Connections {
         if now >= *self.paused_until.lock().unwrap_or_else(PoisonError::into_inner) {
             return &self.pooled;
         }
-        // The same settings have built a client before.
+        // These settings have already built a client, so this should not fail.
         self.unpooled
             .get_or_init(|| (self.build)(0).unwrap_or_else(|_| self.pooled.clone()))
     }
 
-    /// Gives each further request a new connection.
+    /// Disables connection reuse: for [`TLS_PAUSE`] with TLS, and permanently without.
     pub(super) fn stop_reuse(&self, now: Duration) {
         let until = if self.has_tls {
             now + TLS_PAUSE

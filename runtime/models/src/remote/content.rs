@@ -1,30 +1,31 @@
-//! The text of a message, in the forms in which servers send it: one string, or a list of parts of which some are the
-//! model's thoughts. Thoughts are kept apart from the text, whatever field they come in.
+//! Accumulation of a response's text.
+//!
+//! Servers send it as one string or as a list of parts, some of which are the model's reasoning. Reasoning is stored
+//! separately from the text, whichever field it arrives in.
 
 use serde_json::Value;
 
-/// Most bytes of thoughts that are kept; they count only where there is nothing else.
+/// Maximum size of retained reasoning. It is used only if the response has no text.
 const THOUGHTS_BYTES_MAX: usize = 1024 * 1024;
 
-/// How models mark the beginning of thoughts in a text.
+/// The tag with which models mark the start of reasoning in text.
 const THOUGHTS_BEGIN: &str = "<think>\n";
 
-/// How deep parts may lie within parts.
+/// Maximum nesting depth of content parts.
 const DEPTH_MAX: usize = 8;
 
-/// The text of an answer in the making.
+/// The text and reasoning of a response received so far.
 #[derive(Debug, Default)]
 pub(crate) struct Content {
-    /// The answer.
     pub(crate) text: String,
-    /// Whether the model's words are a refusal.
+    /// Whether the text is a refusal by the model.
     pub(crate) refused: bool,
     thoughts: String,
     thought_bytes: u64,
 }
 
 impl Content {
-    /// Takes in the content of a message or of a piece of one; text of the answer goes to `on_text` as well.
+    /// Appends the content of a message or delta, and passes any response text to `on_text`.
     pub(crate) fn take(&mut self, content: &Value, on_text: &mut (dyn FnMut(&str) + Send)) {
         self.take_at(content, on_text, 0);
     }
@@ -56,7 +57,7 @@ impl Content {
         }
     }
 
-    /// Takes in words with which the model refuses.
+    /// Appends the text of a refusal.
     pub(crate) fn refuse(&mut self, text: &str) {
         if !text.is_empty() {
             self.text.push_str(text);
@@ -64,7 +65,7 @@ impl Content {
         }
     }
 
-    /// Takes in thoughts, in whatever form.
+    /// Appends reasoning in any supported form.
     pub(crate) fn think(&mut self, thoughts: &Value) {
         self.think_at(thoughts, 0);
     }
@@ -93,14 +94,15 @@ impl Content {
         }
     }
 
-    /// Bytes of the thoughts.
+    /// Returns the total size of the reasoning, including any that was not retained.
     pub(crate) const fn thought_bytes(&self) -> u64 {
         self.thought_bytes
     }
 
-    /// The text of a model that ended by itself. Servers that take everything for thoughts send the answer there, so
-    /// thoughts stand in for a text that is missing, marked as what they are: of thoughts without an end, only what they
-    /// end with is an answer, and no draft in them.
+    /// Returns the text of a response that ended normally.
+    ///
+    /// Some servers label all output as reasoning, so the reasoning is returned if the text is blank. It gets an
+    /// unclosed `<think>` tag, so that only its ending is treated as the answer, and not a draft inside it.
     pub(crate) fn into_text(self) -> String {
         if self.text.trim().is_empty() && !self.thoughts.trim().is_empty() {
             format!("{THOUGHTS_BEGIN}{}", self.thoughts)
@@ -110,7 +112,7 @@ impl Content {
     }
 }
 
-/// Whether parts of this type are text of the answer.
+/// Whether parts of this type are response text.
 fn is_text(kind: &str) -> bool {
     matches!(
         kind,

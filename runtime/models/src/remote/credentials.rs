@@ -1,4 +1,5 @@
-//! A provider's API key, from a variable or a command. It is read again on a reload and after the provider has rejected it.
+//! A provider's API key, from an environment variable or a command. It is reread on a reload and after the provider
+//! rejects it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,13 +15,13 @@ pub(crate) struct Credentials {
     provider: String,
     config: ProviderConfig,
     keys: KeyResolver,
-    /// The key of the variable.
+    /// The key read from the environment variable.
     current: Mutex<Arc<Key>>,
     command: Option<KeyCommand>,
 }
 
 impl Credentials {
-    /// The credentials of a provider whose key is `key` for now.
+    /// Creates the credentials with `key` as the initial value.
     pub(crate) fn new(
         provider: &str,
         config: &ProviderConfig,
@@ -40,7 +41,7 @@ impl Credentials {
         })
     }
 
-    /// Returns the key to send, for which it may run the command.
+    /// Returns the key to send, running the key command if necessary.
     pub(crate) async fn current(&self, clock: &dyn Clock) -> Result<Arc<Key>, Failure> {
         match &self.command {
             Some(command) => command.key(clock).await.map_err(Failure::passing),
@@ -50,7 +51,7 @@ impl Credentials {
         }
     }
 
-    /// Discards a key if this failure rejects it, and returns whether it does.
+    /// Discards `key` if `failure` is a rejection of it. Returns whether it was.
     pub(crate) async fn discard(self: &Arc<Self>, key: &Arc<Key>, failure: &Failure) -> bool {
         // AWS rejects an expired token with 403.
         let is_forbidden =
@@ -62,14 +63,14 @@ impl Credentials {
             command.discard(key);
         } else {
             let credentials = Arc::clone(self);
-            // If that fails, the key stays as it is.
+            // If this fails, the old key stays in use.
             let _ = tokio::task::spawn_blocking(move || credentials.renew()).await;
         }
         true
     }
 
-    /// Reads the key again, which may read a file. A key that is missing or unusable leaves the old one in place: its file may be
-    /// half written.
+    /// Rereads the key, which may block on a file. If the new key is missing or invalid, the old one is kept, because
+    /// the file may be partly written.
     pub(crate) fn renew(&self) {
         if let Some(command) = &self.command {
             command.make_due();

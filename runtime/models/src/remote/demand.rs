@@ -1,30 +1,31 @@
-//! What the nodes of a fleet ask of one model with the same key, and how they share the rate that their account bears.
+//! Max-min fair sharing of an account's rate limit among the nodes of a fleet that call one model with the same key.
 //!
-//! A node gets what it asks for as long as no other one has less, and what none asks for is shared out evenly. So the parts
-//! add up to the whole, and a node that asks for everything gets no more than an equal part. Each node works out its own part.
-//! Rejected: one node that hands out permits. Every request would wait for it, and all of them when it is gone.
+//! Each node's demand is met up to an equal share of the capacity left by smaller demands, and unused capacity is
+//! divided evenly. The shares therefore add up to the limit, and a node with unlimited demand cannot starve the others.
+//! Each node computes its own share. No central node hands out permits, because every request would wait for it and its
+//! failure would block them all.
 
 use std::time::Duration;
 
-/// The time over which requests are counted. Those that wait are taken for as many as would go out within it.
+/// The window over which requests are counted. Queued requests count as if they were sent within it.
 const SPAN: Duration = Duration::from_secs(10);
 
-/// The requests of this node that went out of late.
+/// An exponentially decaying count of the requests that this node has sent.
 #[derive(Default)]
 pub(crate) struct Sent {
-    /// How many, each the less the longer ago it was.
+    /// The count at time `at`.
     lately: f64,
     at: Duration,
 }
 
 impl Sent {
-    /// Takes in that one goes out.
+    /// Records a sent request.
     pub(crate) fn add(&mut self, now: Duration) {
         self.lately = self.lately(now) + 1.0;
         self.at = now;
     }
 
-    /// How many there are in a minute, with those that wait.
+    /// Returns the demand in requests per minute, including `waiting` queued requests.
     pub(crate) fn per_minute(&self, now: Duration, waiting: f64) -> f64 {
         (self.lately(now) + waiting) * 60.0 / SPAN.as_secs_f64()
     }
@@ -35,17 +36,17 @@ impl Sent {
     }
 }
 
-/// How many requests a minute each node asks for.
+/// The demand of each node, in requests per minute.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Demand {
-    /// This one; above 0, for it is asking.
+    /// This node's demand, which is above 0 because it has a request to send.
     pub(crate) own: f64,
-    /// The others that ask at all.
+    /// The demands of the other active nodes.
     pub(crate) others: Vec<f64>,
 }
 
 impl Demand {
-    /// The part that this node has of an account that bears this many requests a minute, from 0 to 1.
+    /// Returns this node's share, from 0 to 1, of a limit of `per_minute` requests.
     pub(crate) fn part(&self, per_minute: f64) -> f64 {
         if self.others.is_empty() {
             return 1.0;
@@ -68,7 +69,7 @@ impl Demand {
     }
 }
 
-/// A rate as nodes tell it to each other.
+/// Rounds a rate for sending to other nodes.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,4 +1,4 @@
-//! The form of request that one model's server accepts.
+//! Per-model adjustments to the request format that a server accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,12 @@ use crate::estimate;
 
 /// All cache markers.
 pub(crate) const CACHE: &str = "cache";
-/// The schema of the answer.
+/// The response schema.
 pub(crate) const SCHEMA: &str = "schema";
-/// Earlier reasoning, which the server never takes back.
+/// Earlier reasoning, if the server never accepts it in a request.
 pub(crate) const THOUGHTS: &str = "thoughts";
-/// Earlier reasoning that is not valid for this conversation or account. That is not remembered.
+/// Earlier reasoning that is invalid for this conversation or account. Dropping it is not remembered for later
+/// requests.
 pub(crate) const STALE_THOUGHTS: &str = "stale_thoughts";
 /// The slot of a llama.cpp server.
 pub(crate) const SLOT: &str = "id_slot";
@@ -24,12 +25,12 @@ pub(crate) const SLOT: &str = "id_slot";
 /// The reasoning effort.
 pub(crate) const EFFORT: &str = "reasoning_effort";
 
-/// The form of request that a model's server accepts.
+/// The request format that a model's server accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Dialect {
     /// Whether a provider of Chat Completions serves this model through Responses.
     pub(crate) uses_responses: bool,
-    /// Whether the model has turned out not to be served through Chat Completions.
+    /// Whether the model was found to be unavailable through Chat Completions.
     pub(crate) lacks_chat: bool,
     /// Whether Chat Completions takes `max_completion_tokens` instead of `max_tokens`.
     pub(crate) renames_limit: bool,
@@ -57,7 +58,7 @@ pub(crate) fn settings(kind: ProviderKind) -> impl Iterator<Item = (&'static str
 }
 
 impl Dialect {
-    /// Whether this optional part is left out.
+    /// Whether the optional `part` is omitted from requests.
     pub(crate) fn drops(&self, part: &str) -> bool {
         self.dropped.contains(part)
     }
@@ -87,7 +88,8 @@ impl Dialect {
         known.flatten().copied().unwrap_or(SchemaForm::Full)
     }
 
-    /// Removes the fields that the server rejects, and adds the others to `optional`. Returns the settings that were removed.
+    /// Removes the fields that the server rejects and adds the names of the others to `optional`. Returns the removed
+    /// settings.
     pub(crate) fn prune(
         &self,
         kind: ProviderKind,
@@ -116,7 +118,7 @@ impl Dialect {
     }
 }
 
-/// Removes a field, and its parent if nothing else is left in that.
+/// Removes the field at `pointer`, and any parents that become empty.
 pub(super) fn remove(body: &mut Value, pointer: &str) {
     let Some((parent, name)) = pointer.rsplit_once('/') else {
         return;

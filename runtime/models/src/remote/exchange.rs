@@ -1,4 +1,5 @@
-//! One try: a request goes out, events come in, and every step has a time limit and a size limit.
+//! The HTTP transport for one attempt. Sends a request and reads the response, with timeouts and size limits at every
+//! step.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -22,23 +23,22 @@ use crate::config::{ConfigError, KeyResolver, ProviderConfig, ProviderKind};
 use crate::route::{Route, Way};
 
 const ANTHROPIC_VERSION: &str = "2023-06-01";
-/// Most bytes of one answer.
 const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Most bytes that are read of an error.
+/// Maximum number of bytes read from an error response.
 const ERROR_BYTES_MAX: usize = 16 * 1024;
-/// What has taken too long, and the settings that decide about it: a server of one's own lets requests wait in line.
+/// The description of a timeout and the settings to suggest. `concurrency_max` is listed because self-hosted servers
+/// queue requests.
 const NO_FIRST_BYTE: [&str; 2] = ["no first byte", "`first_byte_timeout` and `concurrency_max`"];
 const SILENCE: [&str; 2] = ["silence", "`idle_timeout`"];
-/// How long the rest of a complete answer may take, so that its connection can be used again.
+/// The time to wait for the rest of the body after the end marker, so that the connection can be reused.
 const REST_WAIT: Duration = Duration::from_millis(50);
 
-/// Hears the headers of a response as soon as they have come.
+/// A callback that receives the response headers as soon as they arrive.
 pub(crate) type HeaderSink<'a> = &'a (dyn Fn(&HeaderMap) + Sync);
 
-/// One HTTP request, without its key.
+/// An HTTP request, without the API key.
 #[derive(Clone, Copy)]
 pub(crate) struct Sent<'a> {
-    /// Where it goes.
     pub(crate) url: &'a Url,
     /// Headers in addition to the provider's.
     pub(crate) headers: &'a HeaderMap,
@@ -46,37 +46,34 @@ pub(crate) struct Sent<'a> {
     pub(crate) body: &'a str,
 }
 
-/// Whether a failure may carry what the provider wrote.
+/// Whether a failure may include the provider's error message.
 #[derive(Clone, Copy)]
 enum Words {
     Shown,
     Withheld,
 }
 
-/// What a provider is reached by.
+/// The arguments of [`Exchange::new`].
 pub(crate) struct ExchangeParts<'a> {
-    /// Its name.
     pub(crate) name: &'a str,
-    /// Its configuration.
     pub(crate) config: &'a ProviderConfig,
-    /// One of its URLs, which decides the route.
+    /// Any URL of the provider. It determines the proxy route.
     pub(crate) url: &'a Url,
-    /// The kind of answer that is asked for.
+    /// The value of the `Accept` header.
     pub(crate) accept: &'static str,
-    /// Its key.
     pub(crate) credentials: Arc<Credentials>,
-    /// For dates in `Retry-After`.
+    /// Used for dates in `Retry-After`.
     pub(crate) clock: Arc<dyn Clock>,
-    /// Looks up the variables that name a proxy.
+    /// Looks up the proxy environment variables.
     pub(crate) variables: &'a KeyResolver,
 }
 
-/// The way to one provider.
+/// The HTTP client and credentials for one provider.
 pub(crate) struct Exchange {
     connections: Connections,
-    /// The headers of every request.
+    /// Sent with every request.
     headers: HeaderMap,
-    /// Told where no connection comes about.
+    /// Included in connection errors.
     route: Route,
     credentials: Arc<Credentials>,
     clock: Arc<dyn Clock>,
@@ -85,7 +82,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    /// Builds the client; nothing is sent yet.
+    /// Creates the client without sending a request.
     pub(crate) fn new(parts: ExchangeParts<'_>) -> Result<Self, ConfigError> {
         let ExchangeParts {
             name,
@@ -104,14 +101,16 @@ impl Exchange {
         }
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.insert(ACCEPT, HeaderValue::from_static(accept));
-        // A proxy that compresses holds a stream back until a block is full. What comes compressed all the same is read.
+        // A compressing proxy buffers the stream until a block is full. Responses that are compressed anyway are still
+        // decoded.
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         config.extras().add_headers(&mut headers);
         let name = name.to_owned();
         let default_headers = headers.clone();
         let connect_timeout = config.connect_timeout.duration();
         let build = move |idle_max| {
-            // A redirect would carry the prompt, and for some protocols the key, to a host that is not configured.
+            // Following a redirect would send the prompt, and for some protocols the key, to a host that is not
+            // configured.
             let builder = Client::builder()
                 .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
                 .default_headers(default_headers.clone())
@@ -131,12 +130,11 @@ impl Exchange {
         })
     }
 
-    /// Returns the provider's credentials.
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
         Arc::clone(&self.credentials)
     }
 
-    /// Sends the request, and feeds the events to the assembly until the end marker.
+    /// Sends the request and feeds the response's events to `assembly` until the end marker.
     pub(crate) async fn run(
         &self,
         sent: Sent<'_>,
@@ -152,10 +150,10 @@ impl Exchange {
         outcome.map_err(|failure| self.redacted(failure, sent, &key))
     }
 
-    /// Sends the body and answers the whole of what comes back.
+    /// Posts `body` and returns the complete response body.
     ///
-    /// A failure names the status and the code alone: a server may repeat in its words what it was asked, and what is
-    /// asked this way are texts that it alone may read.
+    /// A failure contains only the status and error code. The server's message may quote the request, whose texts are
+    /// meant for that server alone.
     pub(crate) async fn whole(&self, url: &Url, body: &str) -> Result<Vec<u8>, Failure> {
         let headers = &HeaderMap::new();
         let sent = Sent { url, headers, body };
@@ -167,7 +165,7 @@ impl Exchange {
         outcome.map_err(|failure| self.redacted(failure, sent, &key))
     }
 
-    /// Removes the key, and the secrets among the configured headers and query, from what the provider wrote.
+    /// Removes the key, and any secrets in the configured headers and query, from the provider's error message.
     fn redacted(&self, failure: Failure, sent: Sent<'_>, key: &Key) -> Failure {
         let extras = Redactor::of_extras(sent.url, self.headers.iter().chain(sent.headers));
         let hint = match failure.kind {
@@ -182,7 +180,7 @@ impl Exchange {
         failure
     }
 
-    /// Reads the key again if the provider rejected it, and returns whether there is a different one to try.
+    /// Rereads the key if the provider rejected it. Returns whether there is a different key to try.
     async fn rotate(&self, failure: Option<&Failure>, key: &mut Arc<Key>) -> Result<bool, Failure> {
         let Some(failure) = failure else {
             return Ok(false);
@@ -215,8 +213,7 @@ impl Exchange {
         heard: HeaderSink<'_>,
     ) -> Result<(), Failure> {
         let opening = async {
-            // The type that the answer is said to have decides nothing: servers send events as plain text or as HTML, and
-            // say why there are none as JSON.
+            // The content type is ignored, because servers label events as plain text or HTML, and send errors as JSON.
             let mut response = self.send(sent, key, Words::Shown, heard).await?;
             let first = self.chunk(&mut response).await?;
             Ok((response, first))
@@ -231,7 +228,7 @@ impl Exchange {
         whole.map_err(|failure| failure.within(assembly.progress()))
     }
 
-    /// Feeds an answer to the assembly that has begun with these bytes.
+    /// Feeds the response body to `assembly`, starting with the chunk that was already read.
     async fn take_whole(
         &self,
         mut response: Response,
@@ -249,7 +246,7 @@ impl Exchange {
                 if !assembly.is_whole() {
                     return failure;
                 }
-                // The same request would get the same response, and be charged again.
+                // Do not retry: the same request would get the same response and be charged again.
                 Failure {
                     kind: FailureKind::Refused,
                     ..failure.map_detail(|detail| format!("{detail}; ask for less, such as fewer inputs"))
@@ -263,7 +260,7 @@ impl Exchange {
             outcome.map_err(undecodable)?;
             next = within(self.idle, SILENCE, self.chunk(&mut response)).await?;
         }
-        // The body has ended as HTTP wants it; whether the answer in it is complete, the protocol says.
+        // The HTTP body has ended cleanly. The protocol decides whether the response is complete.
         let outcome = decoder.finish(&mut events);
         take_in(&mut events, assembly, &mut on_text)?;
         outcome.map_err(undecodable)
@@ -319,7 +316,7 @@ impl Exchange {
         }
     }
 
-    /// The beginning of a body, as far as it comes in time.
+    /// Reads the start of an error body, up to the size limit or the idle timeout.
     async fn error_text(&self, mut response: Response) -> String {
         let mut bytes: Vec<u8> = Vec::new();
         while bytes.len() < ERROR_BYTES_MAX {
@@ -333,7 +330,7 @@ impl Exchange {
     }
 
     async fn finish_connection(&self, mut response: Response) {
-        // Nothing in the rest can change the answer, so its outcome does not matter.
+        // The rest of the body cannot change the response, so errors are ignored.
         let _ = tokio::time::timeout(REST_WAIT, response.chunk()).await;
     }
 }
@@ -347,7 +344,7 @@ fn undecodable(error: SseError) -> Failure {
     }
 }
 
-/// Refuses an answer of which this many bytes have come.
+/// Fails if `bytes` exceeds the response size limit.
 fn check_length(bytes: usize) -> Result<(), Failure> {
     if bytes > RESPONSE_BYTES_MAX {
         let detail = format!("the response exceeds {RESPONSE_BYTES_MAX} bytes");
@@ -369,7 +366,8 @@ fn take_in(
     Ok(Progress::More)
 }
 
-/// The host that a redirect names. It is told and not followed: another host would read the prompt.
+/// Returns the host in the `Location` header. Redirects are reported and not followed, because another host would
+/// receive the prompt.
 fn leads_to(headers: &HeaderMap) -> Option<String> {
     let location = Url::parse(headers.get(LOCATION)?.to_str().ok()?).ok()?;
     location.host_str().map(str::to_owned)
@@ -386,7 +384,8 @@ async fn within<T>(
     }
 }
 
-/// What happened to a connection, with the causes, which say more than the error itself, and without the URL.
+/// Converts a connection error to a failure. It lists the error's sources, which are more informative than the error
+/// itself, and omits the URL.
 fn connection(error: &reqwest::Error, route: &Route) -> Failure {
     let cannot = format!("cannot connect to {route}");
     let what = if error.is_connect() {
@@ -403,7 +402,7 @@ fn connection(error: &reqwest::Error, route: &Route) -> Failure {
         cause = inner.source();
     }
     Failure {
-        // Once the connection stands, the request may have arrived.
+        // Once the connection is established, the request may have arrived.
         is_accepted: !error.is_connect(),
         ..Failure::passing(text)
     }

@@ -1,4 +1,4 @@
-//! What went wrong in one try, and whether another one may help.
+//! The failure of one attempt, and the parsing of providers' error responses.
 
 mod meaning;
 
@@ -9,43 +9,42 @@ use anthill_contracts::ports::model::ModelError;
 use reqwest::StatusCode;
 use serde_json::Value;
 
-/// Most characters of a provider's own words that are shown.
+/// Maximum number of characters shown from a provider's error message.
 pub(crate) const DETAIL_CHARS_MAX: usize = 300;
 
-/// Most bytes of a provider's code for an error.
+/// Maximum length of a provider's error code.
 const CODE_BYTES_MAX: usize = 40;
 
-/// One failed try.
+/// A failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "they are independent facts about one try"
 )]
 pub(crate) struct Failure {
-    /// What follows from it.
     pub(crate) kind: FailureKind,
-    /// What happened, in the provider's words where it said any; those follow the first colon.
+    /// A description of the failure. The provider's message, if any, follows the first colon.
     pub(crate) detail: String,
-    /// How long the provider asks to wait.
+    /// The retry delay that the provider requested.
     pub(crate) retry_after: Option<Duration>,
-    /// Whether it was asked too fast, which is no failure of its own.
+    /// Whether the request was rate limited, which does not indicate a provider fault.
     pub(crate) is_busy: bool,
-    /// Whether the provider may have worked on the request, and so may bill it.
+    /// Whether the provider may have processed the request, and so may bill it.
     pub(crate) is_accepted: bool,
-    /// Whether the server declined the request in so many words.
+    /// Whether the server explicitly rejected the request.
     pub(crate) is_refusal: bool,
-    /// Whether the provider ended the response itself, so that its token counts are final.
+    /// Whether the provider ended the response itself, so that the token counts are final.
     pub(crate) is_counted: bool,
-    /// What the server objected to, in lower case, if a different form of the request may help. Never shown: it is not redacted.
+    /// The server's error message in lowercase, if a different request format may help. It is not redacted and must
+    /// never be shown.
     pub(crate) complaint: Option<String>,
     /// The HTTP status and the provider's `error` object as JSON, for a client of the model endpoint.
     pub(crate) error: Option<Box<(Option<u16>, String)>>,
 }
 
-/// How much of a response has arrived.
+/// The part of a response that has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Received {
-    /// No event.
     #[default]
     Nothing,
     /// Events without output or token counts.
@@ -54,26 +53,25 @@ pub(crate) enum Received {
     Output,
 }
 
-/// What follows from a failed try.
+/// The cause of a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    /// The key is not accepted.
+    /// The key was rejected.
     Key,
-    /// The account is not served: no money, no quota, no right.
+    /// The account lacks credit, quota or permission.
     Account,
-    /// The model is not there.
     ModelMissing,
     /// The prompt is too long.
     TooLong,
-    /// A content filter does not let the request through.
+    /// A content filter blocked the request.
     Filtered,
-    /// The request would be refused again.
+    /// The request would be rejected again.
     Refused,
-    /// What answered serves nothing here: a wrong address, a proxy, a page to sign in.
+    /// The response did not come from the model API, but from a wrong address, a proxy or a login page.
     Astray,
-    /// It may pass.
+    /// A retry may succeed.
     Passing,
-    /// The answer is not what the protocol demands.
+    /// The response violates the protocol.
     Malformed,
 }
 
@@ -92,22 +90,20 @@ impl Failure {
         }
     }
 
-    /// A failure of the connection, or a time limit.
+    /// Creates a transient failure, such as a connection error or a timeout.
     pub(crate) fn passing(detail: impl Into<String>) -> Self {
         Self::new(FailureKind::Passing, detail)
     }
 
-    /// A stream that ended before its end marker.
+    /// Creates the failure for a stream that ended before its end marker.
     pub(crate) fn cut(detail: impl Into<String>) -> Self {
         Self::passing(detail)
     }
 
-    /// An answer that the protocol does not allow.
     pub(crate) fn malformed(detail: impl Into<String>) -> Self {
         Self::new(FailureKind::Malformed, detail)
     }
 
-    /// The same failure of a response whose token counts are final.
     pub(crate) fn counted(self) -> Self {
         Self {
             is_counted: true,
@@ -115,7 +111,7 @@ impl Failure {
         }
     }
 
-    /// The same failure of a request that the provider may bill.
+    /// Marks the request as one that the provider may bill.
     pub(crate) fn accepted(self) -> Self {
         Self {
             is_accepted: true,
@@ -123,9 +119,10 @@ impl Failure {
         }
     }
 
-    /// The same failure within a response that had come this far.
+    /// Sets whether the request is billable, given how much of the response had arrived.
     ///
-    /// Gateways report refusals with status 200, and the Responses API does so after its opening events. Neither is billed.
+    /// Gateways report rejections with status 200, and the Responses API does so after its opening events. Neither is
+    /// billed.
     pub(crate) fn within(self, received: Received) -> Self {
         let is_free = self.is_refusal
             && match received {
@@ -139,13 +136,13 @@ impl Failure {
         }
     }
 
-    /// What an HTTP status other than success means. `said` is what the provider wrote.
+    /// Creates the failure for an HTTP error status.
     pub(crate) fn of_status(status: StatusCode, said: &Said) -> Self {
         let status = status.as_u16();
         Self::told(Some(status), said, &format!("HTTP {status}"))
     }
 
-    /// What an error means that came in place of an answer, or within one.
+    /// Creates the failure for an error in the body of a successful HTTP response.
     pub(crate) fn in_answer(said: &Said) -> Self {
         let begin = match said.status {
             Some(status) => format!("the response contains an error (code {status})"),
@@ -170,13 +167,13 @@ impl Failure {
         }
     }
 
-    /// Whether another try may help.
+    /// Whether a retry may succeed.
     pub(crate) const fn may_pass(&self) -> bool {
         matches!(self.kind, FailureKind::Passing | FailureKind::Malformed)
     }
 
-    /// Whether the provider has said that the response is over, so that its model generates nothing more. A gateway that has lost
-    /// its own connection cannot know that.
+    /// Whether the provider confirmed that the response is over, so that the model generates no more tokens. A gateway
+    /// that lost its upstream connection cannot confirm that.
     pub(crate) fn ends_generation(&self) -> bool {
         let words = self.detail.to_ascii_lowercase();
         let is_lost = ["timeout", "timed out", "connect", "network"]
@@ -185,17 +182,15 @@ impl Failure {
         (self.is_refusal || self.is_counted) && !is_lost
     }
 
-    /// How long the provider asks to wait.
     pub(crate) const fn retry_after(&self) -> Option<Duration> {
         self.retry_after
     }
 
-    /// What happened, without the words of the provider: they follow the first colon.
+    /// Returns the description without the provider's message, which follows the first colon.
     pub(crate) fn outline(&self) -> String {
         self.detail.split(':').next().unwrap_or_default().to_owned()
     }
 
-    /// The same failure with its words passed through `change`.
     pub(crate) fn map_detail(self, change: impl Fn(&str) -> String) -> Self {
         Self {
             detail: change(&self.detail),
@@ -203,7 +198,7 @@ impl Failure {
         }
     }
 
-    /// The error that the caller sees.
+    /// Converts the failure to the error that the caller sees.
     pub(crate) fn into_error(self, provider: &str, model: &str, attempts: u32) -> ModelError {
         let provider = provider.to_owned();
         let detail = self.detail;
@@ -234,25 +229,23 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What a provider says about an error, in whichever of the usual shapes.
+/// A provider's error response, parsed from any of the common formats.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Said {
-    /// Its words.
     pub(crate) message: String,
-    /// Its code or type.
+    /// The error code or type.
     pub(crate) kind: String,
-    /// The field of the request that it is about.
+    /// The request field that caused the error.
     pub(crate) param: String,
-    /// The HTTP status that it names within its words.
+    /// The HTTP status given in the body.
     pub(crate) status: Option<u16>,
-    /// How long it asks to wait.
     pub(crate) wait: Option<Duration>,
-    /// The error as JSON, if it is an object.
+    /// The error object as JSON, or empty if it has no `message`.
     pub(crate) object: String,
 }
 
 impl Said {
-    /// From the body of an HTTP error.
+    /// Parses the body of an HTTP error response.
     pub(crate) fn of_body(body: &str) -> Self {
         let json = body.trim().trim_start_matches("data:").trim_start();
         match serde_json::from_str::<Value>(json) {
@@ -261,7 +254,7 @@ impl Said {
         }
     }
 
-    /// Words without any form.
+    /// Wraps an unstructured message.
     pub(crate) fn of_text(text: &str) -> Self {
         Self {
             message: one_line(text),
@@ -269,7 +262,7 @@ impl Said {
         }
     }
 
-    /// From a value that may be an error; nothing where it is none. `is_error` says that it can be nothing else.
+    /// Parses `value` as an error, or returns `None` if it is not one. Set `is_error` if it is known to be an error.
     pub(crate) fn of_value(value: &Value, is_error: bool) -> Option<Self> {
         let said_something = |value: &&Value| match value {
             Value::Null | Value::Bool(_) => false,
@@ -279,7 +272,7 @@ impl Said {
             Value::Number(_) => true,
         };
         if let Some(error) = value.get("error").filter(said_something) {
-            // Some say the code beside the error and not within it.
+            // Some providers put the code next to the error object instead of inside it.
             let own = Self::of_error(error);
             let beside = Self::of_error(value);
             return Some(Self {
@@ -296,7 +289,7 @@ impl Said {
         if let Some(Value::Array(errors)) = value.get("errors").filter(said_something) {
             return errors.first().map(Self::of_error);
         }
-        // Some answer with a number that is 0 where all is well, and words beside it.
+        // Some providers send a numeric code, which is 0 on success, next to a message.
         for (place, number) in [(&value["base_resp"], "status_code"), (value, "error_code")] {
             if place[number].as_i64().is_some_and(|code| code != 0) {
                 return Some(Self::of_error(place));
@@ -319,7 +312,7 @@ impl Said {
         }
     }
 
-    /// From the error object itself.
+    /// Parses the error object itself.
     fn of_error(error: &Value) -> Self {
         let details = || error["details"].as_array().into_iter().flatten();
         let reason = details().find_map(|detail| detail.get("reason"));
@@ -355,7 +348,7 @@ impl Said {
             .as_str()
             .or_else(|| words.iter().find_map(|name| error[*name].as_str()))
             .map_or_else(|| one_line(&error.to_string()), one_line);
-        // What a filter found is listed beside words that every gateway chooses for itself.
+        // Messages differ between gateways, but the metadata reliably lists a content filter's findings.
         let metadata = &error["metadata"];
         let is_flagged = metadata["flagged_input"].is_string()
             || metadata["reasons"]
@@ -363,7 +356,7 @@ impl Said {
                 .is_some_and(|reasons| !reasons.is_empty());
         let kind = if is_flagged { "moderation" } else { kind };
         let wait = details().find_map(|detail| seconds(detail["retryDelay"].as_str()?));
-        // Gateways say only that a server behind them has failed, and put its words elsewhere.
+        // Gateways report only that an upstream server failed, and put its message in the metadata.
         let behind = metadata["raw"].as_str().map(one_line);
         Self {
             message: match behind {
@@ -382,7 +375,7 @@ impl Said {
         }
     }
 
-    /// The provider's words and its code behind a beginning.
+    /// Formats the message and code, prefixed with `begin`.
     fn after(&self, begin: &str) -> String {
         let words = match (self.message.as_str(), self.kind.as_str()) {
             ("", "") => return begin.to_owned(),
@@ -393,7 +386,7 @@ impl Said {
         format!("{begin}: {words}")
     }
 
-    /// The same with its code in place of its words, where that has the form of a code.
+    /// Removes everything that may quote the request. The code is kept only if it looks like an identifier.
     pub(crate) fn without_words(self) -> Self {
         let kind = if is_code(&self.kind) {
             self.kind
@@ -410,13 +403,13 @@ impl Said {
     }
 }
 
-/// Whether this can only be a name, which holds nothing of what was asked.
+/// Whether `kind` is a short `snake_case` identifier, and so cannot contain text from the request.
 fn is_code(kind: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
     (1..=CODE_BYTES_MAX).contains(&kind.len()) && kind.contains('_') && kind.bytes().all(is_plain)
 }
 
-/// A duration as Google writes it: `1.5s`.
+/// Parses a duration in Google's format, such as `1.5s`.
 fn seconds(text: &str) -> Option<Duration> {
     let count = text.trim().strip_suffix('s')?.parse().ok()?;
     Duration::try_from_secs_f64(count).ok()
@@ -426,7 +419,7 @@ fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The first characters of a text, with a mark where more was there.
+/// Truncates `text` to [`DETAIL_CHARS_MAX`] characters, adding an ellipsis if it was longer.
 pub(crate) fn shorten(text: &str) -> String {
     match text.char_indices().nth(DETAIL_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -1,15 +1,15 @@
-//! A provider's key, in the form in which it is sent.
+//! A provider's API key as an HTTP header.
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 
 use super::redact::Redactor;
 use crate::config::{ProviderConfig, ProviderKind};
 
-/// One value of a key.
+/// An API key that is ready to send.
 pub(crate) struct Key {
-    /// The header that carries it; empty for a provider without a key.
+    /// The header that carries the key. Empty for a provider without a key.
     pub(crate) headers: HeaderMap,
-    /// Removes it from what the provider writes.
+    /// Removes the key from the provider's messages.
     pub(crate) redactor: Redactor,
 }
 

@@ -18,18 +18,17 @@ use crate::config::ProviderConfig;
 /// The age at which a key without a stated lifetime is renewed.
 const RENEW_AFTER: Duration = Duration::from_mins(5);
 
-/// The wait after a failed renewal, while the old key is still in use.
+/// The delay before retrying a failed renewal. The old key stays in use meanwhile.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// Most bytes of the command's output.
 const OUTPUT_BYTES_MAX: u64 = 64 * 1024;
 
-/// A provider's command and its latest key.
+/// A provider's key command and its cached key.
 pub(super) struct KeyCommand {
     provider: String,
     config: ProviderConfig,
     state: Mutex<State>,
-    /// Held during a run.
+    /// Held while the command runs.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -42,7 +41,7 @@ struct State {
     outcome: Option<Result<Arc<Key>, String>>,
 }
 
-/// A key, with times of the monotonic clock.
+/// A key, with its renewal and expiry times on the monotonic clock.
 #[derive(Clone)]
 struct Cached {
     key: Arc<Key>,
@@ -63,7 +62,8 @@ impl KeyCommand {
         }
     }
 
-    /// Returns a key. One request renews a key that is due, while the others go on using it.
+    /// Returns the key, running the command if needed. When renewal is due, one request runs the command while the
+    /// others keep using the cached key.
     pub(super) async fn key(&self, clock: &dyn Clock) -> Result<Arc<Key>, String> {
         let runs = self.state().runs;
         let _turn = match self.unexpired(clock) {
@@ -117,7 +117,7 @@ impl KeyCommand {
             .filter(|cached| clock.mono() < cached.expires_at)
     }
 
-    /// Returns the outcome of the latest run, if there have been more than this many.
+    /// Returns the outcome of the latest run if more than `runs` runs have finished.
     fn outcome_after(&self, runs: u64) -> Option<Result<Arc<Key>, String>> {
         let state = self.state();
         state.outcome.clone().filter(|_| state.runs > runs)
@@ -142,7 +142,7 @@ impl KeyCommand {
 impl Drop for Running {
     fn drop(&mut self) {
         if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
-            // It may have ended meanwhile.
+            // The group may have exited already.
             let _ = kill_process_group(group, Signal::KILL);
         }
     }
@@ -182,7 +182,7 @@ async fn output_of(words: &[String]) -> Result<Vec<u8>, String> {
     Ok(output)
 }
 
-/// Reads a key alone, or an OAuth token response with the key's lifetime.
+/// Parses a bare key, or an OAuth token response with the key's lifetime.
 fn token_in(output: &[u8]) -> Option<(String, Option<Duration>)> {
     let mut token = str::from_utf8(output).ok()?.trim().to_owned();
     let mut lifetime = None;

@@ -1,12 +1,13 @@
-//! Lets tries out to the models of one provider: at the pace that each bears, and one at a time while it is out of order.
+//! Admission control for a provider's models: applies each model's rate limit and circuit breaker.
 //!
-//! Tries wait in line, and only the first of them looks at the clock. So a limit that was learned meanwhile holds for all
-//! that wait. Rejected: to give each its moment when it comes. The moments would be those of limits that no longer hold.
+//! Attempts wait in a queue, and only the head checks the limits, so a newly learned limit applies to all waiters. Send
+//! times are not assigned on arrival, because they would reflect outdated limits.
 //!
-//! Who is first is for the turns of the requests to say. The first one asks with a place at the provider in hand, so that what
-//! it hears holds when it goes out, and gives the place back where it has to wait: others may use it for other models.
+//! The requests' `RequestTurns` decide the queue order. The head holds a concurrency slot while it checks the limits,
+//! so that the result is still valid when it sends. It releases the slot if it must wait, so that requests for other
+//! models can use it.
 //!
-//! What other nodes of a fleet say counts when it is looked at, so what they no longer say leaves nothing behind.
+//! Reports from other nodes of a fleet are read at each check, so an expired report has no lasting effect.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +30,8 @@ use super::time_left::TimeLeft;
 use crate::config::ProviderConfig;
 use crate::metrics::{OPEN_BREAKERS, PACE_SECONDS};
 
-/// Most models of a provider that are remembered while none is asked: their names come from jobs.
+/// The number of per-model limiters at which idle ones are evicted. Model names come from jobs, so their number is
+/// unbounded.
 const MODELS_MAX: usize = 256;
 
 /// The limiters of one provider.
@@ -41,24 +43,25 @@ pub(crate) struct Limiters {
     wait_max: Duration,
     account: Account,
     by_model: Mutex<BTreeMap<String, Arc<Limiter>>>,
-    /// Since when every request has ended without an answer, and how the last one has; nothing where that was answered.
+    /// The start of the current run of provider-wide failures and its latest error, or `None` if the last request got a
+    /// response.
     unanswered: Mutex<Option<(Timestamp, String)>>,
 }
 
-/// The limiter of one model.
+/// The rate limiter and circuit breaker of one model.
 pub(crate) struct Limiter {
     provider: String,
     clock: Arc<dyn Clock>,
-    /// For as many tries at a time as the provider takes, whichever of its models they ask.
+    /// The provider's concurrency limit, shared by all of its models.
     permits: Arc<Semaphore>,
-    /// Held by the first in line.
+    /// Held by the attempt at the head of the queue.
     line: tokio::sync::Mutex<()>,
     state: Mutex<State>,
-    /// Wakes the first in line.
+    /// Wakes the head of the queue.
     changed: Notify,
-    /// Held once more by each that waits in line.
+    /// Cloned by each queued attempt, so that the reference count gives the queue length.
     waiting: Arc<()>,
-    /// For what other nodes find of the model.
+    /// Exchanges this model's status with other nodes.
     account: AccountModel,
 }
 
@@ -66,13 +69,13 @@ struct State {
     pace: Pace,
     breaker: Breaker,
     sent: Sent,
-    /// Until when the first in line has to wait for the pace or for an outage, and not for a place; the latest time there is
-    /// where that is not known.
+    /// The time until which the rate limit or an outage blocks the head of the queue, or `Duration::MAX` if that is
+    /// unknown. Waiting for a concurrency slot does not count.
     held: Option<Duration>,
 }
 
-/// A try that was let out, with its place at the provider. Dropped without an outcome, because its caller has gone, it says
-/// nothing of the provider.
+/// Permission to send one attempt, which holds a concurrency slot. Dropping it without an outcome, as on cancellation,
+/// counts as neither success nor failure.
 pub(crate) struct Admission<'a> {
     limiter: &'a Limiter,
     place: Place,
@@ -81,7 +84,6 @@ pub(crate) struct Admission<'a> {
 }
 
 impl Limiters {
-    /// Those of a provider that was never asked.
     pub(crate) fn new(
         provider: &str,
         config: &ProviderConfig,
@@ -100,9 +102,9 @@ impl Limiters {
         }
     }
 
-    /// Takes in how a request has ended, after all its tries.
+    /// Records the final outcome of a request, after all its attempts.
     pub(crate) fn ended(&self, error: Option<&ModelError>) {
-        // What concerns one request or one model is an answer.
+        // An error about one request or one model shows that the provider is up.
         let failure =
             error.filter(|error| error.concerns_all() && !matches!(error, ModelError::ModelMissing { .. }));
         let mut unanswered = self.unanswered.lock().unwrap_or_else(PoisonError::into_inner);
@@ -110,7 +112,8 @@ impl Limiters {
         *unanswered = failure.map(|error| (first.unwrap_or_else(|| self.clock.now()), error.to_string()));
     }
 
-    /// Since when requests fail, and how that shows; nothing where the last one was answered and no model is out of order.
+    /// Returns the start and reason of the provider's outage, or `None` if the last request got a response and no
+    /// breaker is open.
     pub(crate) fn outage(&self) -> Option<(Timestamp, String)> {
         let unanswered = self.unanswered.lock().unwrap_or_else(PoisonError::into_inner);
         let by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
@@ -118,13 +121,13 @@ impl Limiters {
         outages.chain(unanswered.clone()).min_by_key(|(since, _)| *since)
     }
 
-    /// What this node finds of the models that it asks.
+    /// Returns the status of each model that this node uses, for the other nodes.
     pub(crate) fn news(&self) -> Vec<ProviderNews> {
         let by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
         by_model.values().filter_map(|limiter| limiter.news()).collect()
     }
 
-    /// Has all that wait look again at what other nodes say.
+    /// Wakes the head of each queue to recheck the reports of other nodes.
     pub(crate) fn wake(&self) {
         let by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
         for limiter in by_model.values() {
@@ -132,13 +135,13 @@ impl Limiters {
         }
     }
 
-    /// What keeps requests to a model waiting.
+    /// Returns the outage or rate limit that delays requests to `model`, if any.
     pub(crate) fn delay(&self, model: &str) -> Option<ModelDelay> {
         let by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
         by_model.get(model)?.delay()
     }
 
-    /// The one of this model.
+    /// Returns the limiter for `model`, creating it if necessary.
     pub(crate) fn of(&self, model: &str) -> Arc<Limiter> {
         let mut by_model = self.by_model.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(limiter) = by_model.get(model) {
@@ -147,7 +150,7 @@ impl Limiters {
         if by_model.len() >= MODELS_MAX {
             by_model.retain(|_, limiter| Arc::strong_count(limiter) > 1);
         }
-        // Answers of models take a second and longer, so a rate of one a second for each request at a time binds nothing.
+        // Responses take at least a second, so one request per second per concurrency slot is effectively unlimited.
         let free = f64::from(self.concurrency_max);
         let limiter = Arc::new(Limiter {
             provider: self.provider.clone(),
@@ -164,7 +167,7 @@ impl Limiters {
             waiting: Arc::default(),
             account: self.account.model(model),
         });
-        // Shows that the breaker is closed before it opens for the first time.
+        // Export the gauge before the breaker first opens.
         limiter.count_open(0.0);
         by_model.insert(model.to_owned(), Arc::clone(&limiter));
         limiter
@@ -172,10 +175,10 @@ impl Limiters {
 }
 
 impl Limiter {
-    /// Waits in turn until a try with this estimate of tokens may go out. Only the time for which the provider keeps it waiting
-    /// is taken from what it has left.
+    /// Waits until an attempt with an estimated `tokens` may be sent. Only waits for the rate limit or the breaker are
+    /// deducted from `left`.
     ///
-    /// Returns `None` if its time is up, or if it has a fallback and the breaker would make it wait.
+    /// Returns `None` if `left` runs out, or if the request has a fallback and would have to wait during an outage.
     pub(crate) async fn admit(
         &self,
         tokens: u64,
@@ -189,7 +192,7 @@ impl Limiter {
         }
         let _waiting = Arc::clone(&self.waiting);
         let _next = turns.next().await;
-        // Where turns come at once, there may be several that are next.
+        // If `turns` does not queue requests, several may be next at once.
         let _first = self.line.lock().await;
         let (room, (place, attempt)) = loop {
             let turn = turns.place().await;
@@ -200,7 +203,7 @@ impl Limiter {
                 Err(_) if has_fallback && self.lock().breaker.outage().is_some() => return None,
                 Err(wait) => {
                     drop(room);
-                    // What other tries hear may shorten the wait, and so may the silence of other nodes.
+                    // Other attempts' responses may shorten the wait, as may the expiry of other nodes' reports.
                     let waiting = tokio::time::timeout(wait.min(LIFETIME), self.changed.notified());
                     let _ = left.spend(waiting).await.ok()?;
                 }
@@ -216,14 +219,14 @@ impl Limiter {
         })
     }
 
-    /// Since when and why the provider does not answer, where it is out of order.
+    /// Describes the start and reason of the outage, if the breaker is open.
     pub(crate) fn outage(&self) -> Option<String> {
         let (since, reason) = self.delay()?.outage?;
         Some(format!("unavailable since {since}: {reason}"))
     }
 
-    /// Takes in that a request has used up its retries, with this failure at last. Where the provider is out of order, answers how
-    /// long it is left alone.
+    /// Records that a request has exhausted its retries, ending with `failure`. During an outage that this node has
+    /// confirmed, returns the time until the next probe.
     pub(crate) fn used_up(&self, retries_max: u32, failure: &Failure) -> Option<Duration> {
         self.change(|state, now| {
             if state.breaker.used_up(now, retries_max, failure.outline()) {
@@ -233,7 +236,7 @@ impl Limiter {
         })
     }
 
-    /// What keeps requests waiting.
+    /// Returns the outage or rate limit that delays requests, if any.
     fn delay(&self) -> Option<ModelDelay> {
         let state = self.lock();
         let mono = self.clock.mono();
@@ -247,7 +250,7 @@ impl Limiter {
         if outage.is_none() && held.is_none() {
             return None;
         }
-        // While a single request is out, the others wait for what comes of it.
+        // There is no known end time while the queue waits for the outcome of a single request.
         let known = held.filter(|until| *until < Duration::MAX);
         let until = known.map(|until| Timestamp(now.0.saturating_add(millis(until.saturating_sub(mono)))));
         Some(ModelDelay { outage, until })
@@ -266,10 +269,10 @@ impl Limiter {
         admitted
     }
 
-    /// Goes by what other nodes find.
+    /// Applies the reports of other nodes to the rate limiter and the breaker.
     fn heed(&self, state: &mut State, now: Duration, others: Others) {
         let demand = Demand {
-            // The one that asks is there in any case.
+            // The calling attempt always counts as waiting.
             own: state.sent.per_minute(now, self.held(state).max(1.0)),
             others: others.wanted,
         };
@@ -289,7 +292,7 @@ impl Limiter {
         }
     }
 
-    /// What this node finds of the model.
+    /// Returns this model's status for the other nodes.
     fn news(&self) -> Option<ProviderNews> {
         let state = self.lock();
         let now = self.clock.mono();
@@ -298,7 +301,7 @@ impl Limiter {
         self.account.news(wanted, state.pace.found(now), closed_for)
     }
 
-    /// How many tries wait that would go out if the provider let them.
+    /// Returns the number of attempts that are blocked by the rate limit or the breaker.
     fn held(&self, state: &State) -> f64 {
         if state.held.is_some() {
             (Arc::strong_count(&self.waiting) - 1) as f64
@@ -317,7 +320,7 @@ impl Limiter {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells that the breaker has opened over this failure.
+    /// Logs and counts the opening of the breaker.
     fn tell_outage(&self, failure: &Failure) {
         self.count_open(1.0);
         tracing::warn!(
@@ -327,7 +330,7 @@ impl Limiter {
         );
     }
 
-    /// Adds to the open breakers of the provider.
+    /// Adds `more` to the provider's gauge of open breakers.
     fn count_open(&self, more: f64) {
         gauge!(OPEN_BREAKERS, "provider" => self.provider.clone()).increment(more);
     }
@@ -353,14 +356,14 @@ impl Drop for Limiter {
 }
 
 impl Admission<'_> {
-    /// Takes in the headers of the response, as soon as they have come.
+    /// Records the rate limits in the response headers. Call it as soon as they arrive.
     pub(crate) fn heard(&self, headers: &HeaderMap) {
         let limits = limits::read(headers, self.limiter.clock.now());
         self.limiter
             .change(|state, now| state.pace.heard(now, &self.place, limits));
     }
 
-    /// Takes in the whole answer, and the tokens that the provider has counted.
+    /// Records a complete response and the tokens that the provider counted.
     pub(crate) fn answered(mut self, tokens: Option<u64>) {
         let attempt = self.end();
         self.limiter.change(|state, now| {
@@ -371,11 +374,11 @@ impl Admission<'_> {
         });
     }
 
-    /// Takes in a failure. Where the provider is out of order, answers how long it is left alone.
+    /// Records a failure. During an outage, returns the time until the next probe.
     pub(crate) fn failed(mut self, failure: &Failure) -> Option<Duration> {
         let attempt = self.end();
         self.limiter.change(|state, now| {
-            // Where no connection stands there are no headers to wait for.
+            // A connection failure has no headers, so stop waiting for them.
             state.pace.heard(now, &self.place, [None, None]);
             if failure.is_busy {
                 state.pace.refused(now, &self.place, failure.retry_after);
@@ -390,7 +393,7 @@ impl Admission<'_> {
         })
     }
 
-    /// The provider is there, whatever it has said.
+    /// Records that the provider responded, even if with an error.
     fn has_answer(&self, state: &mut State, now: Duration, attempt: Attempt) {
         if state.breaker.answered(attempt) {
             state.pace.resume(now, &self.place);
@@ -399,7 +402,7 @@ impl Admission<'_> {
         }
     }
 
-    /// What the try was to the breaker, which hears of its outcome now.
+    /// Takes the attempt's kind, so that `drop` does not report an abandoned probe.
     fn end(&mut self) -> Attempt {
         std::mem::replace(&mut self.attempt, Attempt::Usual)
     }

@@ -1,27 +1,24 @@
-//! What a provider says in its headers of the rate that it allows: requests and tokens, what is left of them, and when all
-//! of it is there again.
+//! Parsing of rate limit headers: the request and token limits, their remainders and their reset times.
 //!
-//! Both protocols say the same under other names, and the time in four forms: seconds, a duration such as `6m0s`, and a
-//! moment with or without fractions. What makes no sense is as good as nothing. Rejected: a table of limits by model in the
-//! configuration. It would be wrong on the day on which an account is raised to another tier.
+//! Both protocols report the same values under different names. A reset time is a number of seconds, a duration such as
+//! `6m0s`, or a timestamp with or without fractional seconds. Invalid values are ignored. Limits are not configured per
+//! model, because such a table would be wrong as soon as an account moves to another tier.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use anthill_contracts::ports::clock::Timestamp;
 use reqwest::header::HeaderMap;
 
-/// A limit on requests or on tokens.
+/// A request or token limit, as reported in response headers.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Limit {
-    /// The whole of it.
     pub(crate) whole: f64,
-    /// What is left.
     pub(crate) left: f64,
-    /// How long until the whole is there again.
+    /// The time until the full capacity is available again.
     pub(crate) reset: Option<Duration>,
 }
 
-/// The limits on requests and on tokens, in this order, where the headers name them.
+/// Returns the request limit and the token limit, in that order, if the headers report them.
 pub(crate) fn read(headers: &HeaderMap, now: Timestamp) -> [Option<Limit>; 2] {
     ["requests", "tokens"].map(|unit| limit(headers, unit, now))
 }

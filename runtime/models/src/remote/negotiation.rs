@@ -1,8 +1,8 @@
-//! Learns from a server's refusals which dialect it accepts.
+//! Dialect negotiation: learns from a server's rejections which request format it accepts.
 //!
-//! Servers word their errors freely, so a refusal counts if it names a part that was sent. A
-//! change is kept only if the server then answers or objects to something else. The output limit may be renamed or lowered,
-//! but never removed.
+//! Error messages are free-form, so a rejection is attributed to any part of the request that it names. A change is
+//! kept only if the server then succeeds or reports a different error. The output limit may be renamed or lowered, but
+//! never removed.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,7 +17,7 @@ use super::target::Outgoing;
 use crate::config::ProviderKind;
 use crate::estimate;
 
-/// The optional parts of a request, each with the words by which servers refer to it.
+/// The optional parts of a request, each with the words that servers use for it.
 const NAMES: [(&str, &[&str]); 10] = [
     (SLOT, &[SLOT, "slot"]),
     ("stream_options", &["stream_options", "include_usage"]),
@@ -86,7 +86,7 @@ const LIMIT_NAMES: [&str; 5] = [
     "max_new_tokens",
 ];
 
-/// The words by which servers reject the name of the output limit rather than its value.
+/// Phrases that indicate a rejection of the output limit's name rather than its value.
 const ABOUT_NAME: [&str; 10] = [
     "max_completion_tokens",
     "unsupported",
@@ -100,13 +100,13 @@ const ABOUT_NAME: [&str; 10] = [
     "deprecated",
 ];
 
-/// Smaller numbers in a refusal are no token limits.
+/// Smaller numbers in an error message are not treated as token limits.
 const LIMIT_MIN: u32 = 256;
 
-/// Most changes that are tried for one request.
+/// Maximum number of changes tried for one request.
 const CHANGES_MAX: u32 = 12;
 
-/// Most schemas, and most rejected settings, that are remembered per model.
+/// Maximum number of schemas, and of rejected settings, remembered per model.
 const REMEMBERED_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,22 +147,21 @@ impl Dialect {
 
 /// The search for a dialect in which the server accepts one request.
 pub(crate) struct Negotiation {
-    /// The dialect of the next try.
+    /// The dialect for the next attempt.
     pub(crate) dialect: Dialect,
     changes: u32,
     open: Option<Refusal>,
 }
 
-/// A refusal that a change is being tried for.
+/// A rejection that the current change is meant to fix.
 struct Refusal {
     failure: Failure,
-    /// The dialect that was refused.
+    /// The dialect that was rejected.
     dialect: Dialect,
     untried: VecDeque<Change>,
 }
 
 impl Negotiation {
-    /// Starts from what is known.
     pub(crate) const fn new(dialect: Dialect) -> Self {
         Self {
             dialect,
@@ -202,7 +201,7 @@ impl Negotiation {
         Ok(())
     }
 
-    /// Returns the dialect to remember now that the server has accepted it, if anything was learned.
+    /// Returns the dialect to remember after the server has accepted it, or `None` if nothing changed.
     pub(crate) fn learned(&self) -> Option<Dialect> {
         let mut dialect = (self.changes > 0).then(|| self.dialect.clone())?;
         dialect.dropped.remove(STALE_THOUGHTS);
@@ -210,7 +209,7 @@ impl Negotiation {
     }
 }
 
-/// Returns the changes that may remove the cause of a failure, the likeliest first.
+/// Returns the changes that may fix a failure, most likely first.
 fn changes(
     failure: &Failure,
     request: &ModelRequest,
@@ -260,7 +259,7 @@ fn changes(
     // Newer OpenAI models take tools in Chat Completions only with reasoning turned off.
     let wants_effort =
         place(&[EFFORT]).is_some() && !sent.optional.contains(&EFFORT) && !request.tools.is_empty();
-    // A gateway that stands in for OpenAI may serve only Responses.
+    // An OpenAI-compatible gateway may serve only Responses.
     let lacks_path = sent.tries_chat && failure.kind == FailureKind::Astray;
     if sent.api == ModelApi::Chat && (place(&["responses"]).is_some() || wants_effort || lacks_path) {
         named.insert(0, (0, vec![Change::UseResponses]));
@@ -269,7 +268,7 @@ fn changes(
     named.into_iter().flat_map(|(_, changes)| changes).collect()
 }
 
-/// Returns the changes for a refusal that names the output limit, or that calls the request too long.
+/// Returns the changes for a rejection that names the output limit or reports that the request is too long.
 fn limit_changes(failure: &Failure, request: &ModelRequest, sent: &Outgoing, is_named: bool) -> Vec<Change> {
     let complaint = failure.complaint.as_deref().unwrap_or_default();
     let numbers = complaint.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | ','));
@@ -281,11 +280,11 @@ fn limit_changes(failure: &Failure, request: &ModelRequest, sent: &Outgoing, is_
     if failure.kind == FailureKind::TooLong {
         let prompt = estimate::prompt_tokens_usual(request);
         let too_much = estimate::prompt_tokens_max(request) + u64::from(sent.limit);
-        // A size that the prompt alone may fit.
+        // Whether the message contains a size that the prompt alone may fit in.
         let may_fit = numbers
             .iter()
             .any(|size| (prompt..too_much).contains(&u64::from(*size)));
-        // The size that the server names, less a margin for the error of the estimate.
+        // Use the size that the server names, minus a margin for the error of the estimate.
         let lowered = prompt + u64::from(ANSWER_TOKENS_FLOOR)..prompt + u64::from(sent.limit);
         let sizes = numbers.iter().filter(|size| **size != sent.limit);
         let sizes = sizes.map(|size| u64::from(*size).saturating_sub(prompt / 4));
@@ -306,7 +305,7 @@ fn limit_changes(failure: &Failure, request: &ModelRequest, sent: &Outgoing, is_
         .filter(|limit| allowed.is_none_or(|allowed| *limit < allowed || allowed < ANSWER_TOKENS_FLOOR));
     let limits: BTreeSet<u32> = allowed.into_iter().chain(halves).collect();
     let mut changes: Vec<Change> = limits.into_iter().rev().map(Change::OutputMax).collect();
-    // Many servers ignore the newer name, which would drop the limit, so it is sent only if the name is at issue.
+    // Many servers ignore the newer name, which would remove the limit, so it is used only if the name was rejected.
     if sent.kind == ProviderKind::Openai && ABOUT_NAME.iter().any(|words| complaint.contains(words)) {
         let is_about_size =
             allowed.is_some_and(|allowed| allowed >= ANSWER_TOKENS_FLOOR) || numbers.contains(&sent.limit);

@@ -1,8 +1,8 @@
-//! Chat completions as `OpenAI` defined them and many servers offer them.
+//! The Chat Completions protocol, as defined by `OpenAI` and offered by many servers.
 //!
-//! Usage is asked for with `stream_options` and taken wherever it comes. An answer is complete when the model has given
-//! its finish reason: some gateways send `data: [DONE]` also when their own upstream was cut, and some never send it. A
-//! whole answer that was not streamed is taken as well, for some servers never stream.
+//! Usage is requested with `stream_options` and read from any event that has it. A response is complete once it has a
+//! finish reason. `data: [DONE]` is not enough: some gateways send it after losing their upstream, and some never send
+//! it. Non-streamed responses are also accepted, because some servers never stream.
 
 use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::{ToolCall, ToolSpec};
@@ -16,7 +16,7 @@ use super::usage::Tally;
 use super::wire::Wire;
 use super::{schema, state};
 
-/// Returns the body of a request whose output limit has this name.
+/// Returns the request body. `limit_key` is the name of the output limit field.
 pub(crate) fn body(wire: &Wire<'_>, limit_key: &str) -> Value {
     let request = wire.request;
     let mut body = json!({
@@ -66,7 +66,7 @@ fn message(wire: &Wire<'_>, position: usize, message: &Message) -> Value {
     match message {
         Message::User { text, images } => {
             let mut parts = wire.text_parts("text", position, text);
-            // Some servers take only a string.
+            // Some servers accept only a string.
             if images.is_empty()
                 && parts
                     .iter()
@@ -109,12 +109,12 @@ fn earlier_call(call: &ToolCall) -> Value {
 
 fn tool(tool: &ToolSpec) -> Value {
     let mut function = json!({ "name": tool.name, "description": tool.description });
-    // Given to the macro, a value is written and read again.
+    // Passing the value to `json!` would serialize it again.
     function["parameters"] = super::tool_schema::accepted(&tool.schema);
     json!({ "type": "function", "function": function })
 }
 
-/// One answer in the making.
+/// Assembles a response from Chat Completions chunks.
 #[derive(Default)]
 pub(crate) struct Stream {
     parts: Parts,
@@ -123,9 +123,9 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// Takes in a choice: a piece of one (`delta`), or the whole of it (`message`).
+    /// Handles a choice, which is either partial (`delta`) or complete (`message`).
     fn choice(&mut self, choice: &Value, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<(), Failure> {
-        // Gateways put the failure of whom they asked beside the piece of an answer.
+        // Gateways report upstream errors inside the choice.
         if let Some(said) = Some(choice)
             .filter(|choice| !choice["error"].is_null())
             .and_then(|choice| Said::of_value(choice, false))
@@ -135,7 +135,7 @@ impl Stream {
         for part in [&choice["delta"], &choice["message"]] {
             self.message(part, on_text)?;
         }
-        // The older form of completions, which some servers keep for chats.
+        // Some servers use the legacy completions format for chats.
         if choice["delta"].is_null() && choice["message"].is_null() {
             self.parts.content.take(&choice["text"], on_text);
         }
@@ -153,7 +153,7 @@ impl Stream {
         self.parts
             .content
             .refuse(message["refusal"].as_str().unwrap_or_default());
-        // Gateways send the same thoughts in more than one field.
+        // Gateways duplicate the reasoning in several fields.
         let thoughts = ["reasoning_content", "reasoning", "thinking", "reasoning_details"]
             .into_iter()
             .map(|field| &message[field])
@@ -196,16 +196,16 @@ impl Stream {
     }
 }
 
-/// An end that is not the model's own.
+/// A finish reason other than normal completion.
 enum End {
-    /// Something held it up.
+    /// A limit, filter or refusal ended the response.
     Stop(StopReason),
-    /// The answer is of no use, and another try may help.
+    /// The response is unusable, and a retry may help.
     Broken,
 }
 
-/// What a finish reason means other than that the model was done. Some name whose reason it is first, as in
-/// `content_filter: RECITATION`; the last word that is known counts.
+/// Classifies a finish reason, or returns `None` if it is not known to be abnormal. In a compound reason such as
+/// `content_filter: RECITATION`, the last known word is used.
 fn end_by(finish: &str) -> Option<End> {
     let lower = finish.to_ascii_lowercase().replace('-', "_");
     if lower == "other" {

@@ -1,21 +1,21 @@
-//! The text of a request in which the fields of an answer stand in the order in which its contract demands them.
+//! Serialization of request bodies with schema properties in the order of `required`.
 //!
-//! A model that is held to a schema writes the fields in the schema's order: a contract that demands `reason` before
-//! `verdict` wants the reason first. But `serde_json` keeps the fields of an object by name. Rejected: its feature
-//! `preserve_order`, under which equal values have several texts, and so several digests.
+//! A model under constrained decoding writes fields in the schema's order, so a contract that lists `reason` before
+//! `verdict` gets the reason first. But `serde_json` sorts object keys by name. Its `preserve_order` feature is not
+//! used, because equal values would then have different serializations and so different digests.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-/// A value whose schemas list their properties in the order of `required`, and the others behind them.
+/// Serializes a value so that each schema in it lists its properties in the order of `required`, followed by the
+/// optional ones.
 pub(crate) struct Ordered<'a> {
     value: &'a Value,
-    /// The names that come first, where it is an object.
+    /// The keys to write first if the value is an object.
     first: &'a [Value],
 }
 
 impl<'a> Ordered<'a> {
-    /// The value of a whole request.
     pub(crate) const fn new(value: &'a Value) -> Self {
         Self { value, first: &[] }
     }

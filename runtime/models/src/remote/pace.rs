@@ -1,19 +1,21 @@
-//! How fast one model may be asked: a machine that is told the time.
+//! The rate limiter of one model: a state machine that takes the time as an input.
 //!
-//! A request takes a place in time or hears how long to wait. Three things decide: the limits that the provider names in
-//! its headers, the rate that its refusals (429) teach, and the way back after an outage. Where there has been none of
-//! them, nothing waits but for the first response: its headers may name a limit, and two hundred agents that begin at once
-//! would have found it by their refusals.
+//! A request either gets a ticket or a time to wait. The rate comes from three sources: the limits in the provider's
+//! headers, a rate learned from 429 responses, and a ramp-up after an outage. Without any of them, requests wait only
+//! for the first response, whose headers may report a limit. Otherwise, two hundred agents that start together would
+//! discover the limit by being rejected.
 //!
-//! What is left of a known limit may be used at once. Behind a refusal or an outage one request goes out, and the others
-//! follow at the limit's rate, so a reset releases no burst. That is right for limits that fill steadily and for those
-//! that end with a minute, and the headers do not tell which of them a provider has. Where the provider says that less is
-//! left than is known here, it is believed. Where it says more, only for tokens that answers did not need.
+//! The remainder of a known limit may be used at once. After a 429 or an outage, one request is sent and the rest
+//! follow at the limit's rate, so a reset causes no burst. This suits both steadily refilled limits and fixed
+//! one-minute windows, which the headers do not distinguish. If the provider reports a lower remainder than the local
+//! estimate, it is accepted. A higher one is accepted only up to the tokens that were overestimated.
 //!
-//! Limits and rates are those of the account. Where other nodes use it too, this one keeps to its part of them. Of the rate that
-//! others have found it takes only what it begins with: as soon as the provider names a limit, or refuses a request, that counts.
+//! Limits and rates apply to the whole account, so a node uses only its share if other nodes use the account too. A
+//! rate reported by other nodes is only a starting point, which is replaced as soon as the provider reports a limit or
+//! rejects a request.
 //!
-//! Rejected: limits of a second. Headers do not tell them from those of a minute, which all large providers have.
+//! Per-second limits are not supported, because headers do not distinguish them from the per-minute limits that all
+//! large providers have.
 
 use std::time::Duration;
 
@@ -22,92 +24,88 @@ use anthill_contracts::ports::fleet::ProviderPace;
 use super::demand::{Demand, rounded};
 use super::limits::Limit;
 
-/// Requests that go out before the first response.
+/// Maximum number of requests sent before the first response arrives.
 const FIRST_REQUESTS: u32 = 8;
-/// Longest time for which the others wait for it.
+/// Maximum time that further requests wait for the first response.
 const FIRST_RESPONSE: Duration = Duration::from_secs(5);
-/// The share of a known limit that is used. The rest makes up for requests that travel faster than those before them.
+/// The fraction of a known limit that is used. The margin covers requests that travel faster than earlier ones.
 const SHARE: f64 = 0.98;
-/// A limit whose whole is there again only after this time is none of a minute.
+/// A limit that takes longer than this to reset is not a per-minute limit.
 const LONG: Duration = Duration::from_secs(90);
-/// Longest time without a request because of known limits: only an answer tells that they have changed.
+/// Maximum time that known limits may block all requests, because only a response can show that they have changed.
 const SILENCE_MAX: Duration = Duration::from_mins(2);
-/// Longest time between two requests because of refusals.
+/// Maximum interval between requests at a rate learned from 429 responses.
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// How slowly the rate grows beyond that of the last refusal.
+/// The time that the learned rate takes to double from the rate of the last 429 response.
 const CAUTION: Duration = Duration::from_secs(100);
-/// How slowly it grows after an outage.
+/// The doubling time of the rate after an outage.
 const RECOVERY: Duration = Duration::from_secs(5);
-/// How long this node goes by the rate that others have found.
+/// The time for which this node follows a rate reported by other nodes.
 const FOLLOW: Duration = Duration::from_mins(1);
-/// How long after that has begun it may do so again: a rate that is wrong must not hold for ever.
+/// The minimum time between two starts of following other nodes' rate, so that a wrong rate does not apply forever.
 const FOLLOW_AGAIN: Duration = Duration::from_hours(1);
-/// Where tokens stand in what a request costs.
+/// The index of tokens in `[requests, tokens]` arrays.
 const TOKENS: usize = 1;
 
-/// The pace of one model.
+/// The rate limiter of one model.
 pub(crate) struct Pace {
-    /// The limits that the provider names, on requests and on tokens.
+    /// The request and token limits that the provider reports.
     known: [Option<Allowance>; 2],
     learned: Option<Learned>,
-    /// Requests and tokens that have gone out and were not refused.
+    /// The total requests and tokens sent, excluding rate-limited requests.
     sent: [f64; 2],
-    /// When the last request went out.
     last: Duration,
-    /// When the first request went out and how many have since; nothing once the outcome of one is known.
+    /// The time of the first request and the number of requests so far, or `None` once any outcome is known.
     first: Option<(Duration, u32)>,
-    /// Requests a second that are no burden: a rate that has grown to them is forgotten.
+    /// The rate, in requests per second, that counts as unlimited. A learned rate that reaches it is discarded.
     free: f64,
-    /// Longest wait that the configuration allows.
+    /// The configured maximum wait before a retry.
     wait_max: Duration,
-    /// What is asked of the account.
     demand: Demand,
-    /// When this node began to go by the rate that others have found.
+    /// The time at which this node started to follow a rate reported by other nodes.
     followed: Option<Duration>,
 }
 
-/// The place in time of a request that has gone out.
+/// The send time and cost of an admitted request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place {
     at: Duration,
-    /// One request, and its tokens by estimate.
+    /// One request, and its estimated tokens.
     cost: [f64; 2],
-    /// What had been sent by then, itself included.
+    /// The totals sent at that time, including this request.
     sent: [f64; 2],
 }
 
-/// What can be used of a known limit.
+/// A token bucket for a limit that the provider reports.
 struct Allowance {
     whole: f64,
     per_second: f64,
-    /// The part of it that is this node's.
+    /// This node's share of the limit, from 0 to 1.
     part: f64,
-    /// What was left at the time `at`; it grows from there.
+    /// The amount available at time `at`, from which the bucket refills.
     left: f64,
-    /// In the future where the provider has asked to wait.
+    /// May be in the future if the provider requested a wait.
     at: Duration,
-    /// Tokens that were estimated for answers and not needed.
+    /// Tokens that were estimated for requests but not used.
     spared: f64,
-    /// When the whole is there again, where too little was left for the last request that heard of it.
+    /// The time at which the limit resets, if the latest response reported less remaining than its request cost.
     spent_until: Option<Duration>,
 }
 
-/// A rate found by trying, of all nodes together.
+/// A rate for all nodes together, found by trial.
 struct Learned {
-    /// Requests a second at the last refusal.
+    /// Requests per second at the last 429 response.
     top: f64,
-    /// When that was.
+    /// The time at which `top` was set.
     since: Duration,
-    /// How long the rate takes from `top` to twice as much.
+    /// The time that the rate takes to grow from `top` to twice that.
     doubling: Duration,
-    /// When the next request may go out.
+    /// The earliest time for the next request.
     next: Duration,
-    /// Whether other nodes have found it, and not this one.
     is_told: bool,
 }
 
 impl Pace {
-    /// The pace of a model of which nothing is known.
     pub(crate) fn new(free: f64, wait_max: Duration) -> Self {
         Self {
             known: [None, None],
@@ -122,7 +120,7 @@ impl Pace {
         }
     }
 
-    /// Goes by what all nodes ask of the account, and by the rate that others have found.
+    /// Applies the demand of all nodes and the rate that other nodes have found.
     pub(crate) fn heed(&mut self, now: Duration, demand: Demand, found: Option<ProviderPace>) {
         self.demand = demand;
         for unit in [0, TOKENS] {
@@ -151,7 +149,7 @@ impl Pace {
         }
         self.learned = Some(Learned {
             top: rate.max(self.top_min()),
-            // It is near its top then.
+            // Backdate the curve so that it starts at `top`.
             since: now.saturating_sub(CAUTION.mul_f64(0.5_f64.cbrt())),
             doubling: CAUTION,
             next: self.learned.as_ref().map_or(now, |learned| learned.next),
@@ -159,7 +157,7 @@ impl Pace {
         });
     }
 
-    /// The rate that the account bears, as far as this node has found it out itself.
+    /// Returns the account's rate limit as this node has observed it, excluding reports from other nodes.
     pub(crate) fn found(&self, now: Duration) -> Option<ProviderPace> {
         let learned = self.learned.as_ref().filter(|learned| !learned.is_told);
         let [requests, tokens] = self.known.each_ref().map(|known| {
@@ -181,19 +179,19 @@ impl Pace {
         })
     }
 
-    /// How much of a limit a request uses, as far as they are known.
+    /// Returns the average cost of a request in the given unit.
     fn size(&self, unit: usize) -> f64 {
-        // Before the first one this is no number, of which `max` makes 1.
+        // Before the first request this is NaN, which `max` turns into 1.
         (self.sent[unit] / self.sent[0]).max(1.0)
     }
 
-    /// The lowest rate at a refusal. Half of it is the rate behind one.
+    /// Returns the lowest allowed `top`. The rate right after a 429 response is half of `top`.
     fn top_min(&self) -> f64 {
         let interval_max = INTERVAL_MAX.min(self.wait_max).max(Duration::from_millis(1));
         2.0 / interval_max.as_secs_f64()
     }
 
-    /// Takes a place for a request with this estimate of tokens, or answers how long to wait before asking again.
+    /// Admits a request with an estimated `tokens`, or returns how long to wait before trying again.
     pub(crate) fn ask(&mut self, now: Duration, tokens: u64) -> Result<Place, Duration> {
         let is_grown =
             |learned: &Learned| learned.next <= now && learned.own_per_second(now, &self.demand) >= self.free;
@@ -241,7 +239,7 @@ impl Pace {
             .max(next.max(response).saturating_sub(now))
     }
 
-    /// Takes in the limits that the response to a request names; none where the request failed without one.
+    /// Records the limits in a response's headers. Both are `None` if the request failed without a response.
     pub(crate) fn heard(&mut self, now: Duration, place: &Place, limits: [Option<Limit>; 2]) {
         let is_first = self.first.take().is_some();
         if limits[0].is_some() && self.learned.as_ref().is_some_and(|learned| learned.is_told) {
@@ -249,12 +247,12 @@ impl Pace {
         }
         for (unit, limit) in limits.into_iter().enumerate() {
             let Some(limit) = limit else { continue };
-            // The provider may not have counted yet what went out later, and of the first requests those before it either.
+            // The provider may not yet have counted later requests or, in the initial burst, earlier ones.
             let counted = if is_first { place.cost } else { place.sent };
             let uncounted = (self.sent[unit] - counted[unit]).max(0.0);
             let rate = per_second(&limit);
             let part = self.demand.part(rate * 60.0 / self.size(unit));
-            // Each of the other nodes may send a request before it hears of this one.
+            // Each other node may send one request before it learns of this one.
             let theirs = self.demand.others.len() as f64 * place.cost[unit];
             let told = ((limit.left - theirs) * part - uncounted).clamp(0.0, limit.whole);
             let (left, spared, at) = match &self.known[unit] {
@@ -278,14 +276,14 @@ impl Pace {
         }
     }
 
-    /// Takes in that the answer to a request has come, and its tokens.
+    /// Records the actual token count of a completed request.
     pub(crate) fn answered(&mut self, place: &Place, tokens: u64) {
         if let Some(known) = &mut self.known[TOKENS] {
             known.spared = (known.spared + place.cost[TOKENS] - tokens as f64).clamp(0.0, known.whole);
         }
     }
 
-    /// Takes in that a request was refused for the rate, and how long the provider asks to wait.
+    /// Records a 429 response. `asked` is the delay that the provider requested.
     pub(crate) fn refused(&mut self, now: Duration, place: &Place, asked: Option<Duration>) {
         let reset = self.known.iter().flatten().filter_map(|known| known.spent_until);
         let told = asked.map_or_else(|| reset.max(), |asked| Some(now.saturating_add(asked)));
@@ -302,7 +300,7 @@ impl Pace {
             next: now,
             is_told: false,
         });
-        // What went out before the rate was lowered says nothing of the new rate.
+        // A request sent before the rate was lowered is no evidence against the new rate.
         if place.at > learned.since {
             learned.top = learned.per_second(now).max(top_min);
             learned.since = now;
@@ -312,11 +310,11 @@ impl Pace {
         learned.next = learned.next.max(until);
     }
 
-    /// Begins anew after an outage, of which this request has seen the end.
+    /// Starts the ramp-up after an outage. `place` belongs to the request that ended it.
     pub(crate) fn resume(&mut self, now: Duration, place: &Place) {
         self.release_one(now, place);
         if self.learned.is_none() {
-            // All that wait are released within some seconds, however many may be asked at a time.
+            // Release all waiters within a few seconds, whatever the concurrency limit.
             self.learned = Some(Learned {
                 top: (self.free / 8.0).max(1.0),
                 since: now,
@@ -327,11 +325,12 @@ impl Pace {
         }
     }
 
-    /// Lets one request like this out at a time, and the others behind it at the rate of the limits.
+    /// Allows one request of this size at time `at`, and later ones at the limits' rate.
     fn release_one(&mut self, at: Duration, place: &Place) {
         for (known, cost) in self.known.iter_mut().zip(place.cost) {
             let Some(known) = known else { continue };
-            // What is left of a day may still be used at once: its rate would be far below that of a minute.
+            // The remainder of a daily limit may still be used at once, because its refill rate is far too low for
+            // pacing.
             if known.is_of_minute() {
                 known.left = cost.min(known.whole);
             }
@@ -341,12 +340,12 @@ impl Pace {
 }
 
 impl Allowance {
-    /// Whether all of it is there again within about a minute.
+    /// Whether the bucket refills completely in about a minute.
     fn is_of_minute(&self) -> bool {
         self.per_second * 60.0 > self.whole / 2.0
     }
 
-    /// What this node may use of it. However small its part is, it saves up for a request of this size.
+    /// Returns the amount available to this node. However small its share, the bucket can fill up to `cost`.
     fn left(&self, now: Duration, cost: f64) -> f64 {
         let grown = self.per_second * self.part * now.saturating_sub(self.at).as_secs_f64();
         let most = (self.whole * self.part).max(cost).min(self.whole);
@@ -354,7 +353,7 @@ impl Allowance {
     }
 
     fn wait(&self, now: Duration, cost: f64) -> Duration {
-        // A request above the whole limit goes out when nothing of it is used.
+        // A request larger than the whole limit is sent once the bucket is full.
         let missing = (cost.min(self.whole) - self.left(now, cost)).max(0.0);
         let growing = missing / (self.per_second * self.part);
         let growing = Duration::try_from_secs_f64(growing).unwrap_or(Duration::MAX);
@@ -363,20 +362,21 @@ impl Allowance {
 }
 
 impl Learned {
-    /// Half of `top` at first, then near `top` for long, and after that ever faster: as CUBIC has it for TCP.
+    /// Returns the rate at `now`. As in TCP CUBIC, it starts at half of `top`, stays near `top` for a long time, and
+    /// then grows ever faster.
     fn per_second(&self, now: Duration) -> f64 {
         let passed = now.saturating_sub(self.since).as_secs_f64() / self.doubling.as_secs_f64();
         self.top * (1.0 + (passed - 0.5_f64.cbrt()).powi(3))
     }
 
-    /// The part of it that is this node's.
+    /// Returns this node's share of the rate.
     fn own_per_second(&self, now: Duration, demand: &Demand) -> f64 {
         let all = self.per_second(now);
         all * demand.part(all * 60.0)
     }
 }
 
-/// How fast a limit may be used.
+/// Returns the rate per second at which a limit may be used.
 fn per_second(limit: &Limit) -> f64 {
     match limit.reset {
         Some(reset) if reset > LONG => SHARE * (limit.whole - limit.left).max(1.0) / reset.as_secs_f64(),

@@ -1,4 +1,4 @@
-//! The request of a client of the model endpoint, as one provider is sent it: what is refused, and the few fields that are added.
+//! Forwarding of model endpoint requests to a provider: validation, and the few fields that anthill adds.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ const RESPONSES_LIMIT_MIN: u32 = 16;
 /// The feature that lets a provider store requests and responses.
 const STORE: &str = "store";
 
-/// Returns the reply to a request that is not sent.
+/// Returns a 400 reply for a request that cannot be sent.
 pub(super) fn invalid(message: &str) -> ModelReply {
     anthill_endpoint::refused(
         &UserError::new(&codes::REQUEST_INVALID, message),
@@ -30,7 +30,7 @@ pub(super) fn invalid(message: &str) -> ModelReply {
     )
 }
 
-/// Returns why a provider may not be sent a request.
+/// Returns the reason why the request may not be sent to this provider, if any.
 pub(super) fn objection(name: &str, config: &ProviderConfig, raw: &RawRequest) -> Option<String> {
     for feature in &raw.resolved.guarded {
         if NEVER_ALLOWED.contains(&feature.as_str()) {
@@ -62,7 +62,7 @@ pub(super) fn objection(name: &str, config: &ProviderConfig, raw: &RawRequest) -
     ))
 }
 
-/// Returns what the features that a request uses cost beside its tokens, in millionths of a dollar.
+/// Returns the cost of the request's features in addition to its tokens, in microdollars.
 pub(super) fn surcharge(config: &ProviderConfig, request: &ModelRequest) -> u64 {
     let features = request.raw.iter().flat_map(|raw| &raw.resolved.guarded);
     features
@@ -71,7 +71,7 @@ pub(super) fn surcharge(config: &ProviderConfig, request: &ModelRequest) -> u64 
 }
 
 impl Target<'_> {
-    /// Whether it is `OpenAI` itself, which speaks both of its protocols.
+    /// Whether the provider is `OpenAI` itself, which supports both Chat Completions and Responses.
     fn speaks_both(self) -> bool {
         let dialect = self.first_dialect();
         let is_openai =
@@ -80,7 +80,8 @@ impl Target<'_> {
             && (is_openai || dialect.renames_limit && self.config.kind == ProviderKind::Responses)
     }
 
-    /// Builds a client's request in this dialect. The error says what the provider's protocol cannot express.
+    /// Builds the provider request for a client's request. Fails with a message if the provider's protocol cannot
+    /// express it.
     pub(super) fn passing(
         self,
         request: &ModelRequest,
@@ -106,7 +107,7 @@ impl Target<'_> {
         let mut client = Upstream::new(&raw, api, states.collect())?;
         if client.body.read::<bool>(STORE) && !self.config.allow.contains_key(STORE) {
             client.ignored.push(STORE.to_owned());
-            // Chat Completions takes it only for what is stored.
+            // Chat Completions accepts `metadata` only for stored requests.
             if api == ModelApi::Chat && client.body.remove("metadata").is_some() {
                 client.ignored.push("metadata".to_owned());
             }
@@ -128,7 +129,7 @@ impl Target<'_> {
                     .flatten(),
             );
         }
-        // What the client has set is never dropped: it gets the provider's error instead.
+        // Never drop a setting that the client made. The client gets the provider's error instead.
         for (_, pointer) in dialect::settings(kind) {
             if client.body.has(&pointer[1..].replace('/', ".")) {
                 dialect::remove(&mut body, pointer);
@@ -152,7 +153,7 @@ impl Target<'_> {
         Ok(outgoing)
     }
 
-    /// Adds the limit, the way of delivery, the role's settings and the configured fields.
+    /// Adds the output limit, the streaming and storage options, the role's settings and the configured fields.
     fn add_fields(
         self,
         body: &mut Value,
@@ -164,7 +165,7 @@ impl Target<'_> {
         dialect: &Dialect,
     ) {
         let api = api_of(kind);
-        // A translation reads a stream, in which the arguments of tools arrive as the model wrote them.
+        // Translation needs a stream, in which tool arguments arrive as the model wrote them.
         let streams = raw.delivery.streams || api != raw.api;
         if streams {
             body["stream"] = true.into();

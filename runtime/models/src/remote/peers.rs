@@ -1,16 +1,18 @@
-//! What the other nodes of a fleet find of the models that this one asks with the same key.
+//! Provider status shared between the nodes of a fleet that call a model with the same key.
 //!
-//! An outage or a limit that one node has met is known to the others within a second, and none of them has to meet it anew.
-//! Each node tells all others: at once where something is new, and every few seconds while it asks a model at all. What it
-//! has said last takes the place of everything before, and ends by itself. Rejected: facts of the knowledge. They are kept,
-//! merged and signed, and an outage is over before all of that has been done.
+//! When one node hits an outage or a limit, the others learn of it within a second and need not hit it themselves. Each
+//! node reports to all others: at once on a change, and every few seconds while it uses a model. A report replaces the
+//! node's previous one and expires by itself. Knowledge facts are not used, because an outage is over before they are
+//! stored, merged and signed.
 //!
-//! A node may be wrong, or lie. What this one finds itself counts for more, so the harm has bounds:
-//! - Of a rate that is shared it keeps an equal part, whatever the others ask for (`demand.rs`).
-//! - For an outage that is none it waits once in ten minutes: ten seconds and for one answer, or a minute and for two where its
-//!   own latest try failed as well. Of the end of a true outage it hears a minute late at most (`breaker.rs`).
-//! - By a rate that others name it goes until the provider names its limits. Where it names none, that is for a minute in each
-//!   hour, and a rate that was too low is outgrown within some minutes more (`pace.rs`).
+//! A node may be wrong or malicious. Local observations take precedence, which limits the harm:
+//! - A node can always use an equal share of a rate, whatever the others demand (`demand.rs`).
+//! - A false outage delays it at most once in ten minutes: by ten seconds and one successful probe, or by a minute and
+//!   two probes if its own latest attempt failed too. It notices the end of a real outage at most a minute late
+//!   (`breaker.rs`).
+//! - It follows a reported rate only until the provider reports its limits. If the provider reports none, it follows
+//!   the rate for one minute per hour, and outgrows a rate that was too low within a few more minutes
+//!   (`rate_limit.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,47 +24,47 @@ use reqwest::Url;
 
 use super::demand::rounded;
 
-/// How long something counts that is not said again.
+/// The time after which a report expires unless it is repeated.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(10);
-/// How often something is said again of which nothing is new.
+/// The interval at which an unchanged report is repeated.
 const REPEAT: Duration = Duration::from_secs(2);
-/// How much later than the node before it another one probes.
+/// The delay between one node's probe and the next node's.
 const LATER: Duration = Duration::from_secs(5);
-/// What the fingerprint of an account is for, so that no hash made elsewhere is taken for one.
+/// The domain separator of account fingerprints, so that no other hash can be mistaken for one.
 const HASHED_FOR: &[u8] = b"anthill 2026 provider account";
 
-/// What the nodes say to each other.
+/// The latest provider reports received from and sent to other nodes.
 #[derive(Default)]
 pub(crate) struct Peers {
-    /// The number of this node.
     pub(crate) here: u64,
     heard: BTreeMap<u64, Heard>,
-    /// When this node has said something, and the outline of it.
+    /// The time and summary of this node's latest report.
     said: (Duration, Vec<Outline>),
 }
 
-/// What one node has said last.
+/// The latest report of one node.
 struct Heard {
     at: Duration,
     by_model: BTreeMap<u64, ProviderNews>,
 }
 
-/// What others hear of at once when it changes: which model, the size of its rate, and whether it is out of order.
+/// The values whose change triggers a report at once: the model, the log2 of its request rate, and whether it has an
+/// outage.
 type Outline = (u64, Option<u32>, bool);
 
-/// What the other nodes find of one model.
+/// The combined reports of the other nodes on one model.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Others {
-    /// How many requests a minute each of them asks for.
+    /// Each node's demand, in requests per minute.
     pub(crate) wanted: Vec<f64>,
-    /// The rate of the account, as it was learned last.
+    /// The most recently learned rate of the account.
     pub(crate) pace: Option<ProviderPace>,
-    /// When it is this node's turn to probe, where some of them find the model out of order.
+    /// The time at which this node may probe, if any other node reports an outage.
     pub(crate) turn: Option<Duration>,
 }
 
 impl Peers {
-    /// Takes in what a node says.
+    /// Stores a node's report, replacing its previous one.
     pub(crate) fn hear(&mut self, now: Duration, from: u64, news: Vec<ProviderNews>) {
         self.heard.retain(|_, heard| now < heard.at + LIFETIME);
         if self.heard.len() < MEMBERS_MAX || self.heard.contains_key(&from) {
@@ -72,7 +74,7 @@ impl Peers {
         }
     }
 
-    /// What counts now of a model.
+    /// Combines the unexpired reports on the model `about`.
     pub(crate) fn of(&self, about: u64, now: Duration) -> Others {
         let fresh = self.heard.iter().filter(|(_, heard)| now < heard.at + LIFETIME);
         let said: Vec<(u64, Duration, &ProviderNews)> = fresh
@@ -85,7 +87,7 @@ impl Peers {
         });
         let turns = said.iter().filter_map(|(from, at, news)| {
             let probe = at.saturating_add(news.closed_for?.duration());
-            // The smallest number goes first.
+            // The node with the lowest number probes first.
             let is_before = *from < self.here;
             Some(if is_before {
                 probe.saturating_add(LATER)
@@ -100,7 +102,7 @@ impl Peers {
         }
     }
 
-    /// Whether the others are to hear this now, which is what this node finds. It counts as said then.
+    /// Whether `news` should be sent to the other nodes now. If so, it is recorded as sent.
     pub(crate) fn is_due(&mut self, now: Duration, news: &[ProviderNews]) -> bool {
         let outline = |news: &ProviderNews| {
             let rate = news.pace.and_then(|pace| pace.requests);
@@ -120,22 +122,22 @@ impl Peers {
     }
 }
 
-/// An account at a provider, and what the nodes say that use it.
+/// A provider account, with access to the reports of the nodes that share it.
 #[derive(Default)]
 pub(crate) struct Account {
-    /// Of the provider's address and the key. A server that asks for no key may be another one on each node.
+    /// A hash of the provider's URL and the key. `None` without a key, because the same URL may then be a different
+    /// server on each node.
     fingerprint: Option<Digest>,
     peers: Arc<Mutex<Peers>>,
 }
 
-/// A model of an account.
+/// One model of a provider account.
 pub(crate) struct AccountModel {
     about: Option<u64>,
     peers: Arc<Mutex<Peers>>,
 }
 
 impl Account {
-    /// The one that this key opens at this address.
     pub(crate) fn new(url: &Url, key: Option<&str>, peers: Arc<Mutex<Peers>>) -> Self {
         let of_key = |key: &str| Digest::of_parts([HASHED_FOR, url.as_str().as_bytes(), key.as_bytes()]);
         Self {
@@ -144,7 +146,6 @@ impl Account {
         }
     }
 
-    /// One of its models.
     pub(crate) fn model(&self, name: &str) -> AccountModel {
         let about = self.fingerprint.and_then(|account| {
             let model = Digest::of_parts([account.as_bytes().as_slice(), name.as_bytes()]);
@@ -158,7 +159,7 @@ impl Account {
 }
 
 impl AccountModel {
-    /// What the other nodes find of it.
+    /// Returns the other nodes' combined reports on this model.
     pub(crate) fn others(&self, now: Duration) -> Others {
         let Some(about) = self.about else {
             return Others::default();
@@ -167,7 +168,7 @@ impl AccountModel {
         peers.of(about, now)
     }
 
-    /// What the others hear of it; nothing while this node does not ask it.
+    /// Builds this node's report on the model, or returns `None` if it has no demand or the account has no key.
     pub(crate) fn news(
         &self,
         wanted: f64,

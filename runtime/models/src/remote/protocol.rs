@@ -1,4 +1,4 @@
-//! What the three protocols have in common: the parts of a request body, and events that add up to an answer.
+//! Code shared by the three protocols: parts of request bodies, and the assembly of responses from events.
 
 use anthill_contracts::ports::model::{Image, RawReply, StopReason};
 use serde_json::{Value, json};
@@ -9,12 +9,12 @@ use super::failure::{Failure, Received, Said};
 use super::sse::{ERROR_EVENT, SseEvent};
 use super::usage::Tally;
 
-/// Most blocks or items of one answer: reasoning, text and tool calls in turn.
+/// Maximum number of blocks or items in one response, which allows reasoning and text before each tool call.
 pub(crate) const BLOCKS_MAX: usize = 3 * CALLS_MAX;
 
-/// An answer in the making.
+/// Assembles a response from a protocol's events.
 pub(crate) trait Assembly: Send {
-    /// Takes in one event; text of the answer goes to `on_text` as well.
+    /// Handles one event, and passes any response text to `on_text`.
     fn event(
         &mut self,
         event: &SseEvent,
@@ -24,23 +24,23 @@ pub(crate) trait Assembly: Send {
     /// Returns what has arrived so far.
     fn parts(&self) -> &Parts;
 
-    /// The finished answer, when the end marker or the end of the body has come. Fails where the model had not ended.
+    /// Returns the response after the end marker or the end of the body. Fails if the model had not finished.
     fn finish(self: Box<Self>) -> Result<Answer, Failure>;
 
-    /// Sets [`Parts::passes_through`], where that matters.
+    /// Sets [`Parts::passes_through`] if the protocol uses it.
     fn pass_through(&mut self) {}
 
-    /// Whether the response is one JSON value, which the provider sends only when the model has ended.
+    /// Whether the response is a single JSON value, which the provider sends only after the model has finished.
     fn is_whole(&self) -> bool {
         false
     }
 
-    /// Whether a client of the model endpoint has been passed some of the response.
+    /// Whether part of the response has been relayed to a client of the model endpoint.
     fn has_relayed(&self) -> bool {
         false
     }
 
-    /// Returns how far the response has come.
+    /// Returns how much of the response has arrived.
     fn progress(&self) -> Received {
         let parts = self.parts();
         let has_output =
@@ -55,38 +55,35 @@ pub(crate) trait Assembly: Send {
     }
 }
 
-/// The words with which servers report that a model ended by itself.
+/// The finish reasons with which servers report normal completion.
 #[rustfmt::skip]
 const OWN_ENDS: [&str; 22] = [
     "stop", "stop_sequence", "stop_sequences", "stop_word", "stopped", "eos", "eos_token", "eot", "end", "end_turn", "end_of_turn", "endoftext",
     "complete", "completed", "done", "finished", "normal", "success", "tool_calls", "tool_call", "tool_use", "function_call",
 ];
 
-/// The parts of an answer that every protocol has.
+/// The protocol-independent parts of a response received so far.
 #[derive(Default)]
 pub(crate) struct Parts {
-    /// Text and reasoning.
     pub(crate) content: Content,
-    /// Tool calls.
     pub(crate) calls: Calls,
-    /// Token counts.
     pub(crate) tally: Tally,
-    /// The model that answers, if the provider names it.
+    /// The model name that the provider reported.
     pub(crate) model: Option<String>,
-    /// The provider's id of the response.
     pub(crate) id: Option<String>,
-    /// Whether a client of the model endpoint gets the provider's own response, and so judges its finish reason itself.
+    /// Whether the response is passed unchanged to a client of the model endpoint, which interprets the finish reason
+    /// itself.
     pub(crate) passes_through: bool,
     /// Whether any event other than an error has arrived.
     pub(crate) has_event: bool,
-    /// Whether the model has started on output that `content` and `calls` do not show yet.
+    /// Whether the model has started output that is not yet in `content` or `calls`.
     pub(crate) has_output: bool,
-    /// The size of that output.
+    /// The size of the output that is not in `content` or `calls`.
     pub(crate) other_bytes: usize,
 }
 
 impl Parts {
-    /// Returns the data of an event. An error event may carry the final token counts.
+    /// Parses an event's data. If it is an error, records any final token counts that it carries.
     pub(crate) fn read(&mut self, event: &SseEvent) -> Result<Option<Value>, Failure> {
         event_json(event).map_err(|failure| {
             let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
@@ -106,7 +103,7 @@ impl Parts {
             + self.content.thought_bytes()
     }
 
-    /// Notes the first model name and the first id that the provider reports.
+    /// Records the first model name and the first ID that the provider reports.
     pub(crate) fn identify(&mut self, response: &Value) {
         for (known, name) in [(&mut self.model, "model"), (&mut self.id, "id")] {
             if known.is_none() {
@@ -118,7 +115,8 @@ impl Parts {
         }
     }
 
-    /// Returns the stop reason for a provider's word that is no known way to fail. A word that is not known at all is no success.
+    /// Maps a finish reason that is not a known failure to a stop reason. An unknown reason is an error, unless the
+    /// response is passed through.
     pub(crate) fn end_by(&self, reason: &str) -> Result<StopReason, Failure> {
         let lower = reason.to_ascii_lowercase().replace('-', "_");
         let is_own = lower
@@ -131,7 +129,8 @@ impl Parts {
         Err(Failure::passing(message).counted())
     }
 
-    /// Returns the stop reason of a model that ended by itself. Some servers report a plain end beside tool calls.
+    /// Returns the stop reason for a normal completion. It depends on the content, because some servers report a plain
+    /// stop along with tool calls.
     pub(crate) fn own_end(&self) -> StopReason {
         if self.content.refused {
             StopReason::Refusal
@@ -142,7 +141,7 @@ impl Parts {
         }
     }
 
-    /// Returns the failure of a stream that ended before the model said why it stopped.
+    /// Returns the failure for a stream that ended without a finish reason.
     pub(crate) fn cut(&self) -> Failure {
         Failure::cut(if self.has_event {
             "the stream ended before its end marker, without a finish reason"
@@ -151,12 +150,12 @@ impl Parts {
         })
     }
 
-    /// Returns the answer, without provider state.
+    /// Converts the parts to a response without provider state.
     pub(crate) fn into_answer(self, stop: StopReason) -> Answer {
         let mut calls = self.calls.finish();
         match (stop, calls.last_mut()) {
             (StopReason::Refusal | StopReason::Filtered | StopReason::SchemaFailure, _) => calls.clear(),
-            // A call that was cut off before its arguments must not pass for one that has none.
+            // A call that was truncated before its arguments must not look like a call without arguments.
             (StopReason::Length | StopReason::Context, Some(last)) if last.args.is_empty() => {
                 last.args.push('{');
             }
@@ -164,7 +163,7 @@ impl Parts {
         }
         Answer {
             thought_bytes: self.content.thought_bytes(),
-            // Thoughts stand for the answer only where the model ended by itself.
+            // Reasoning may replace missing text only after a normal completion.
             text: if stop == StopReason::End {
                 self.content.into_text()
             } else {
@@ -185,44 +184,39 @@ impl Parts {
 /// Whether the end marker has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// Not yet.
     More,
-    /// Yes; whatever comes now is not read.
+    /// Any further events are ignored.
     Ended,
 }
 
-/// A finished answer.
+/// A complete response from a provider.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Answer {
-    /// The text.
     pub(crate) text: String,
     /// The tool calls in the model's order.
     pub(crate) calls: Vec<RawCall>,
-    /// The length of the text before each of them. Only Responses has them.
+    /// The length of the text before each call. Only the Responses protocol sets this.
     pub(crate) call_places: Vec<usize>,
-    /// Why it stopped.
     pub(crate) stop: StopReason,
-    /// Bytes of the thoughts that came apart from the text.
+    /// The size of the reasoning that arrived separately from the text.
     pub(crate) thought_bytes: u64,
-    /// What the provider counted.
     pub(crate) tally: Tally,
-    /// The model that has answered, where the provider says it.
+    /// The model name that the provider reported.
     pub(crate) model: Option<String>,
-    /// The provider's id of the response.
     pub(crate) id: Option<String>,
-    /// What the provider wants back with this answer.
+    /// Provider state that must be sent back with this message in later requests.
     pub(crate) state: Option<Value>,
     /// The response for a client of the model endpoint.
     pub(crate) raw: Option<RawReply>,
 }
 
 impl Answer {
-    /// Whether it has no text, no thoughts and no calls.
+    /// Whether the response has no text, reasoning or tool calls.
     pub(crate) const fn is_silent(&self) -> bool {
         self.text.is_empty() && self.calls.is_empty() && self.thought_bytes == 0
     }
 
-    /// Adds a layout that holds reasoning. Its text may be hidden, but it has used tokens all the same.
+    /// Attaches a layout that contains reasoning. The reasoning counts as output even if its text is hidden.
     pub(crate) fn with_thoughts(self, layout: Vec<Value>) -> Self {
         Self {
             thought_bytes: self.thought_bytes.max(1),
@@ -232,8 +226,8 @@ impl Answer {
     }
 }
 
-/// The data of an event as JSON; nothing where it says nothing. An event that says why there is no answer is a failure
-/// in the provider's words.
+/// Parses an event's data as JSON. Returns `None` for empty data, and a failure with the provider's message for an
+/// error event.
 pub(crate) fn event_json(event: &SseEvent) -> Result<Option<Value>, Failure> {
     let data = event.data.trim();
     let is_error = event.name == ERROR_EVENT;
@@ -253,7 +247,7 @@ pub(crate) fn event_json(event: &SseEvent) -> Result<Option<Value>, Failure> {
     }
 }
 
-/// Earlier arguments of a tool call as the object that all protocols demand, also where the model wrote none.
+/// Returns an earlier call's arguments as an object, as all protocols require. Any other value is wrapped in one.
 pub(crate) fn args_object(args: &Value) -> Value {
     match args {
         Value::Object(_) => args.clone(),

@@ -1,13 +1,13 @@
-//! Takes keys out of what a provider says before anybody sees it.
+//! Redaction of API keys in providers' messages.
 //!
-//! Providers repeat a wrong key in their answers, and gateways repeat the key of the provider behind them, so both the
-//! own key and everything that looks like one go.
+//! Providers echo a wrong key in their errors, and gateways echo the key of their upstream provider. So both the
+//! configured key and anything that looks like a key are removed.
 
 use anthill_text::redact;
 use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
 
-/// What stands in the place of keys.
+/// The label that replaces a key.
 const NAME: &str = "redacted";
 const MARK: &str = "[redacted]";
 const LOOKALIKE_CHARS_MIN: usize = 12;
@@ -15,22 +15,21 @@ const LOOKALIKE_CHARS_MIN: usize = 12;
 const SECRET_BYTES_MIN: usize = 16;
 const PREFIXES: [&str; 8] = ["sk-", "sk_", "gsk_", "xai-", "AIza", "key-", "pk-", "hf_"];
 
-/// Knows what must not be shown.
+/// Removes known secrets, and words that look like keys, from text.
 #[derive(Clone, Default)]
 pub(crate) struct Redactor {
-    /// Finds the own key in whatever form the answer repeats it.
+    /// Matches the known secrets in whatever form a response echoes them.
     own: redact::Redactor,
 }
 
 impl Redactor {
-    /// For a provider with this key.
     pub(crate) fn new(key: Option<&str>) -> Self {
         Self {
             own: redact::Redactor::new(key.map(|key| (NAME, key))),
         }
     }
 
-    /// Returns a redactor for the values in this query and in the sensitive headers that may be secrets.
+    /// Creates a redactor for the query values and sensitive header values that may be secrets.
     pub(crate) fn of_extras<'a>(
         url: &Url,
         headers: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>,
@@ -49,7 +48,7 @@ impl Redactor {
         }
     }
 
-    /// The text without keys.
+    /// Returns `text` with all keys redacted.
     pub(crate) fn clean(&self, text: &str) -> String {
         let text = self.own.text(text);
         let mut clean = String::with_capacity(text.len());

@@ -1,4 +1,5 @@
-//! The response to a client of the model endpoint: the provider's own events, or their translation, beside the usual assembly.
+//! Relaying of a response to a client of the model endpoint, either unchanged or translated, while it is assembled as
+//! usual.
 
 use anthill_contracts::ports::model::{
     DeltaSink, ModelDelta, ModelRequest, RawReply, RawRequest, Relayed, StopReason,
@@ -11,7 +12,7 @@ use super::protocol::{Answer, Assembly, Parts, Progress};
 use super::sse::SseEvent;
 use super::target::Outgoing;
 
-/// An assembly that also writes the client's response.
+/// An assembler that also produces the client's response.
 pub(super) struct Relay<'a> {
     inner: Box<dyn Assembly>,
     request: &'a ModelRequest,
@@ -28,14 +29,14 @@ enum Mode<'a> {
 
 struct Passing {
     gatherer: Gatherer,
-    /// The events that wait for the first output, so that a try that fails before it can be repeated unseen.
+    /// Events buffered until the first output, so that an earlier failure can be retried without the client noticing.
     opening: Option<String>,
-    /// Whether all further events wait for the journal.
+    /// Whether all further events are buffered until the response is journaled.
     is_held: bool,
 }
 
 impl<'a> Relay<'a> {
-    /// Starts a try.
+    /// Starts relaying an attempt.
     pub(super) fn new(
         request: &'a ModelRequest,
         raw: &'a RawRequest,
@@ -72,7 +73,7 @@ impl<'a> Relay<'a> {
 }
 
 impl Passing {
-    /// Returns what an event lets the client have.
+    /// Handles an event and returns the events to relay to the client, if any.
     fn take(&mut self, raw: &RawRequest, sse: &SseEvent) -> Option<Relayed> {
         let completed = self.gatherer.completed(&sse.data, &raw.delivery);
         let data = completed.as_ref().unwrap_or(&sse.data);
@@ -90,7 +91,8 @@ impl Passing {
             return None;
         }
         events.insert_str(0, &self.opening.take().unwrap_or_default());
-        // A task may run a tool as soon as it has the call, and a replay has to find that call.
+        // A task may run a tool as soon as it receives the call, so the call must be journaled first for a replay to
+        // find it.
         self.is_held |= stage == Stage::End || stage == Stage::Call && !raw.resolved.is_plain_call;
         Some(if self.is_held {
             Relayed::Held(events)
@@ -177,7 +179,7 @@ impl Assembly for Relay<'_> {
                     } else {
                         StopReason::ToolCalls
                     };
-                    // It describes the whole response.
+                    // The state describes the untruncated response.
                     answer.state = None;
                 }
                 complete_calls(&mut answer, raw);
@@ -201,7 +203,7 @@ impl Assembly for Relay<'_> {
     }
 }
 
-/// Gives a call without arguments an empty object, and replaces ids that are missing or taken: some servers number the calls of each
+/// Fills in `{}` for missing arguments and replaces missing or duplicate IDs. Some servers number the calls of each
 /// response from 0.
 fn complete_calls(answer: &mut Answer, raw: &RawRequest) {
     let custom = upstream::custom_tools(raw);
@@ -222,7 +224,7 @@ fn complete_calls(answer: &mut Answer, raw: &RawRequest) {
     }
 }
 
-/// `written` is the text that the client already has.
+/// Converts a response for translation. `written` is the text that the client has already received.
 fn output_of(answer: &Answer, request: &ModelRequest, raw: &RawRequest, written: &str) -> Output {
     let custom = upstream::custom_tools(raw);
     let calls = answer.calls.iter().map(|call| ToolUse {

@@ -1,6 +1,8 @@
-//! `OpenAI` Responses, used statelessly: the provider stores nothing, and encrypted reasoning goes back with each request.
+//! The `OpenAI` Responses protocol, used statelessly: the provider stores nothing, and encrypted reasoning is sent back
+//! with each request.
 //!
-//! Deltas serve live views. The answer is made of the finished items, because only those hold the whole encrypted reasoning.
+//! Deltas are used for live views. The response is built from the finished items, because only they contain the
+//! complete encrypted reasoning.
 
 use anthill_contracts::ports::model::{Message, StopReason, ToolChoice};
 use anthill_contracts::ports::tool::ToolSpec;
@@ -60,7 +62,7 @@ pub(crate) fn body(wire: &Wire<'_>) -> Value {
     body
 }
 
-/// Without `strict: false`, the API makes every argument required.
+/// Returns a tool definition. Without `strict: false`, the API would make every argument required.
 fn tool(tool: &ToolSpec) -> Value {
     json!({
         "type": "function",
@@ -71,7 +73,7 @@ fn tool(tool: &ToolSpec) -> Value {
     })
 }
 
-/// Messages and calls go back without their item ids, which would refer to stored items.
+/// Appends the input items for a message. Item IDs are omitted, because they would refer to stored items.
 fn add_items(wire: &Wire<'_>, position: usize, message: &Message, items: &mut Vec<Value>) {
     match message {
         Message::User { text, images } => {
@@ -109,13 +111,13 @@ fn add_items(wire: &Wire<'_>, position: usize, message: &Message, items: &mut Ve
     }
 }
 
-/// One answer in the making.
+/// Assembles a response from Responses API events.
 #[derive(Default)]
 pub(crate) struct Stream {
     parts: Parts,
     /// The finished items.
     items: Vec<Value>,
-    /// Whether the current message is commentary, which is no part of the answer if a final one follows.
+    /// Whether the current message is commentary, which is dropped if a final message follows.
     is_commentary: bool,
     /// Set when the response has ended.
     end: Option<End>,
@@ -128,7 +130,7 @@ enum End {
 }
 
 impl Stream {
-    /// Takes in the finished response; `status` is what its event calls it.
+    /// Handles the final response object. `status` is the event's status, used if the object has none.
     fn end(&mut self, status: &str, response: &Value) -> Result<Progress, Failure> {
         self.parts.identify(response);
         self.parts.tally.merge(Tally::of_openai(&response["usage"]));
@@ -268,7 +270,8 @@ fn is_commentary(item: &Value) -> bool {
     item["phase"] == "commentary"
 }
 
-/// Returns a reasoning item as it goes back. One that holds only an id cannot: nothing is stored under that id.
+/// Returns a reasoning item to send back, or `None` if it has only an ID, because the provider stores nothing under
+/// that ID.
 fn reasoning(mut item: Value, content: &mut Content) -> Option<Value> {
     content.think(&item["content"]);
     let is_filled =

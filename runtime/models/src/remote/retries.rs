@@ -1,15 +1,15 @@
-//! The budget of retries: a provider that fails must not be asked more for that.
+//! The retry budget, which keeps retries from adding load to a failing provider.
 //!
-//! Retries are a tenth of the requests of the last minute at most, and always as many as one job needs. Rejected: to leave
-//! it at `retries_max`, a budget for each request. Where all fail, it multiplies the load of a provider that has too much.
+//! Retries are limited to a tenth of the last minute's requests, with a minimum that is enough for one job. The
+//! per-request `retries_max` alone is not enough: if all requests fail, it multiplies the load on a provider that is
+//! already overloaded.
 
 use std::time::Duration;
 
-/// One retry for this many requests.
 const REQUESTS_PER_RETRY: u32 = 10;
-/// Retries in a minute that need no requests: those of eight requests at a time, with four each.
+/// Retries per minute that are always allowed: four each for eight concurrent requests.
 const RETRIES_ALWAYS: u32 = 32;
-/// The parts of the minute by which it moves on.
+/// The length of each bucket of the one-minute sliding window.
 const PART_SECONDS: u64 = 10;
 const PARTS: u64 = 6;
 
@@ -17,7 +17,7 @@ const PARTS: u64 = 6;
 #[derive(Default)]
 pub(crate) struct RetryBudget(Vec<Part>);
 
-/// What there was in one part of the minute.
+/// The counts in one bucket of the window.
 #[derive(Default)]
 struct Part {
     number: u64,
@@ -26,12 +26,11 @@ struct Part {
 }
 
 impl RetryBudget {
-    /// Takes in a request.
     pub(crate) fn asked(&mut self, now: Duration) {
         self.part(now).requests += 1;
     }
 
-    /// Whether there may be another retry, which counts as one then.
+    /// Takes one retry from the budget. Returns `false` if none is left.
     pub(crate) fn may_retry(&mut self, now: Duration) -> bool {
         self.part(now);
         let sum = |count: fn(&Part) -> u32| self.0.iter().map(count).sum::<u32>();
@@ -41,7 +40,7 @@ impl RetryBudget {
         is_allowed
     }
 
-    /// The part of this moment; forgets those that are over.
+    /// Returns the bucket for `now`, dropping expired ones.
     fn part(&mut self, now: Duration) -> &mut Part {
         let number = now.as_secs() / PART_SECONDS;
         self.0.retain(|part| part.number + PARTS > number);

@@ -1,11 +1,11 @@
-//! Answer schemas in the narrower form that constrained decoding demands.
+//! Conversion of response schemas to the subset that constrained decoding supports.
 //!
-//! Both big providers want every object closed (`additionalProperties: false`) and refuse bounds on numbers and texts;
-//! `OpenAI` also wants every property required, so one that may be left out may be null there; who reads the answer takes
-//! null for nothing. Narrowing loses nothing: the answer is checked against the full schema later. A schema with an open
-//! object has no such form, and the caller is told so.
+//! Both major providers require closed objects (`additionalProperties: false`) and reject bounds on numbers and
+//! strings. `OpenAI` also requires every property, so optional ones become nullable, and readers treat null as absent.
+//! No constraint is lost, because the response is later validated against the full schema. A schema with an open object
+//! cannot be converted, which is reported to the caller.
 //!
-//! `OpenAI` rejects `allOf`, and Anthropic rejects `anyOf` beside other keywords, so the parts of both are merged.
+//! `OpenAI` rejects `allOf`, and Anthropic rejects `anyOf` next to other keywords, so the parts of both are merged.
 
 use std::cell::Cell;
 
@@ -13,13 +13,12 @@ use serde_json::{Map, Value, json};
 
 use crate::config::ProviderKind;
 
-/// Longest name of a schema, in characters.
 const NAME_CHARS_MAX: usize = 64;
-/// How deep a schema may be nested.
+/// Maximum nesting depth of a schema.
 const DEPTH_MAX: usize = 64;
-/// Most subschemas that are visited; merging and references can multiply them.
+/// Maximum number of subschemas visited. Merging and references can multiply them.
 const VISITS_MAX: u32 = 10_000;
-/// Keywords that are kept; all others narrow values and are left out.
+/// Keywords that are copied unchanged. Other value constraints are dropped, except for supported patterns and formats.
 const KEPT: [&str; 4] = ["type", "description", "enum", "const"];
 /// The string formats that both vendors support.
 const FORMATS: [&str; 9] = [
@@ -37,18 +36,18 @@ const FORMATS: [&str; 9] = [
 const OPTIONAL_MAX: u32 = 24;
 const UNIONS_MAX: u32 = 16;
 
-/// How much of a schema a server accepts.
+/// The subset of a schema that a server accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SchemaForm {
     /// Everything that the vendors document.
     Full,
     /// No `pattern` and no `format`.
     Plain,
-    /// Nothing.
+    /// No schema is sent.
     Omitted,
 }
 
-/// Returns the schema to send and whether it is closed; `None` if the protocol cannot take it.
+/// Returns the schema to send and whether it is closed, or `None` if the protocol cannot express it.
 pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm) -> Option<(Value, bool)> {
     let narrowing = Closer {
         root: schema,
@@ -71,7 +70,7 @@ pub(crate) fn for_protocol(schema: &Value, kind: ProviderKind, form: SchemaForm)
     }
 }
 
-/// Whether a schema has an object, at any depth, that takes properties which it does not list.
+/// Whether a schema contains, at any depth, an object that allows unlisted properties.
 fn has_open_object(schema: &Value) -> bool {
     match schema {
         Value::Object(fields) => is_object(fields) && is_open(fields) || fields.values().any(has_open_object),
@@ -96,7 +95,7 @@ pub(crate) fn has_patterns(schema: &Value) -> bool {
     form(SchemaForm::Full) != form(SchemaForm::Plain)
 }
 
-/// A schema's name in the characters that `OpenAI` allows.
+/// Converts a schema's name to the characters and length that `OpenAI` allows.
 pub(crate) fn name(name: &str) -> String {
     let clean: String = name
         .chars()
@@ -116,7 +115,7 @@ pub(crate) fn name(name: &str) -> String {
     }
 }
 
-/// Narrows the subschemas of one schema.
+/// Converts a schema and its subschemas to the closed form.
 struct Closer<'a> {
     root: &'a Value,
     /// Whether every property must be required, and optional ones nullable instead.
@@ -144,7 +143,7 @@ impl Closer<'_> {
 
     fn close_fields(&self, fields: &Map<String, Value>, depth: usize) -> Option<Value> {
         if let Some(reference) = fields.get("$ref") {
-            // Siblings of a reference are refused.
+            // Providers reject keywords next to `$ref`.
             return Some(json!({ "$ref": reference }));
         }
         let list = |key: &'static str| Some((key, fields.get(key)?.as_array()?));
@@ -272,7 +271,7 @@ impl Closer<'_> {
     }
 }
 
-/// What Anthropic counts of a closed schema.
+/// Counters for Anthropic's complexity limits on a closed schema.
 #[derive(Default)]
 struct Complexity {
     optional: u32,
@@ -281,7 +280,8 @@ struct Complexity {
 }
 
 impl Complexity {
-    /// Whether Anthropic takes this subschema. References are followed, so a recursive schema fails at the depth limit.
+    /// Whether Anthropic accepts this subschema. References are followed, so a recursive schema fails at the depth
+    /// limit.
     fn admits(&mut self, root: &Value, schema: &Value, depth: usize) -> bool {
         self.visits += 1;
         let mut constants = schema["enum"]
@@ -336,7 +336,7 @@ fn is_object(fields: &Map<String, Value>) -> bool {
     by_type || fields.contains_key("properties")
 }
 
-/// The same or null, for a field that may be left out: a model that has to write it makes something up.
+/// Makes the schema of an optional field nullable. A model that is forced to write a value would invent one.
 fn or_null(schema: Value) -> Value {
     let kinds = schema["type"].as_array();
     if kinds.is_some_and(|kinds| kinds.iter().any(|kind| kind == "null")) {

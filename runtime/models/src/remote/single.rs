@@ -1,4 +1,4 @@
-//! The response to a request for embeddings or for a count of tokens, which is one JSON object.
+//! Non-streamed responses to embeddings and token-count requests.
 
 use anthill_contracts::ports::model::StopReason;
 use anthill_endpoint::json::Object;
@@ -10,7 +10,7 @@ use super::protocol::{Answer, Assembly, Parts, Progress};
 use super::sse::SseEvent;
 use super::usage::{Tally, count};
 
-/// One such response in the making.
+/// Assembles a response that is a single JSON object.
 #[derive(Default)]
 pub(super) struct Single(Parts);
 

@@ -1,65 +1,60 @@
-//! The events of an answer from its bytes: server-sent events as the WHATWG standard says, and what servers send
-//! instead, with a bound on each event.
+//! A lenient decoder for server-sent events, with a size limit per event.
 //!
-//! Beside the standard it takes what servers in use do: a field `error`, which is an event of that name; events that a
-//! single line end parts, where each is a value of its own; a last event without its empty line; and bodies that are no
-//! event stream at all but one JSON value, or one a line. Which of the two a body is, its first character says, and
-//! never its content type, which many gateways get wrong.
+//! Beyond the WHATWG standard, it accepts what real servers send: an `error` field, which becomes an event of that
+//! name; complete values separated by a single newline; a last event without its blank line; and bodies that are one
+//! JSON value, or one per line. The format is detected from the first character and never from the content type, which
+//! many gateways get wrong.
 //!
-//! No crate, after a look at `eventsource-stream`, `sse-stream` and `sseer`: they buffer without limit, pass over the
-//! field `error`, drop a last event without its empty line, and know no JSON bodies. Whether an answer is complete is
-//! not decided here: the protocol's end marker says that.
+//! `eventsource-stream`, `sse-stream` and `sseer` are not used, because they buffer without limit, ignore the `error`
+//! field, drop a last event without its blank line, and do not support JSON bodies. This module does not decide whether
+//! a response is complete. The protocol's end marker does.
 
 use serde::de::IgnoredAny;
 
-/// Most bytes of one event.
 pub(crate) const EVENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The name of an event that says why there is no answer.
+/// The name of an error event.
 pub(crate) const ERROR_EVENT: &str = "error";
 
 /// The data of the end marker.
 pub(crate) const DONE: &str = "[DONE]";
 
-/// One event.
+/// A server-sent event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct SseEvent {
-    /// Its name; empty where none was given.
+    /// Empty if the event has no name.
     pub(crate) name: String,
-    /// Its data.
     pub(crate) data: String,
 }
 
-/// Failed to read an event.
+/// An error decoding an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SseError {
-    /// It is too long.
     #[error("an event of the stream is longer than {EVENT_BYTES_MAX} bytes")]
     TooLong,
-    /// It is no text.
     #[error("the stream is not UTF-8")]
     NotUtf8,
-    /// It is a page for a browser.
+    /// The body is an HTML page.
     #[error("received an HTML page instead of an event stream")]
     Page,
 }
 
-/// What a body is made of.
+/// The format of a response body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Form {
-    /// Nothing but white space came so far.
+    /// Only whitespace has arrived so far.
     #[default]
     Unknown,
-    /// Lines with fields.
+    /// Server-sent events.
     Events,
-    /// JSON values, one after the other.
+    /// A sequence of JSON values.
     Values,
 }
 
-/// Bytes in, events out.
+/// An incremental decoder from bytes to events.
 #[derive(Debug, Default)]
 pub(crate) struct SseDecoder {
-    /// Whether the body is expected to be one value, which only the size of a response limits.
+    /// Whether the body is expected to be one value, in which case only the response size limit applies.
     is_whole: bool,
     form: Form,
     line: Vec<u8>,
@@ -69,7 +64,7 @@ pub(crate) struct SseDecoder {
     data: String,
     data_lines: usize,
     balance: Balance,
-    /// Bytes looked at, each as often as that happened.
+    /// The number of bytes scanned, counting rescans.
     #[cfg(test)]
     pub(crate) work: usize,
 }
@@ -83,7 +78,7 @@ impl SseDecoder {
         }
     }
 
-    /// Takes in bytes, cut anywhere, and adds the events that they complete to `events`.
+    /// Decodes a chunk, which may be split anywhere, and appends the completed events to `events`.
     pub(crate) fn push(&mut self, bytes: &[u8], events: &mut Vec<SseEvent>) -> Result<(), SseError> {
         #[cfg(test)]
         {
@@ -102,7 +97,7 @@ impl SseDecoder {
         Ok(())
     }
 
-    /// The body has ended: what stands in it without its empty line is an event, too.
+    /// Ends the body and emits any pending event, even without its blank line.
     pub(crate) fn finish(&mut self, events: &mut Vec<SseEvent>) -> Result<(), SseError> {
         match self.form {
             Form::Unknown => Ok(()),
@@ -117,7 +112,7 @@ impl SseDecoder {
         }
     }
 
-    /// What a body is, by its first character that is no white space and no byte order mark.
+    /// Detects the format from the first byte that is not whitespace or part of a byte order mark.
     fn form_by(&self, byte: u8) -> Result<Form, SseError> {
         Ok(match byte {
             b'{' | b'[' => Form::Values,
@@ -128,7 +123,7 @@ impl SseDecoder {
         })
     }
 
-    /// White space and a mark before the first character mean nothing, but a body of them alone has an end, too.
+    /// Skips leading whitespace. Bytes of a byte order mark are buffered, so that they count towards the size limit.
     fn keep(&mut self, byte: u8) -> Result<(), SseError> {
         match byte {
             0xEF | 0xBB | 0xBF => self.push_byte(byte),
@@ -180,7 +175,7 @@ impl SseDecoder {
         }
     }
 
-    /// A byte order mark that was kept while the form was not known.
+    /// Discards a byte order mark that was buffered before the format was known.
     fn forget_mark(&mut self) {
         if !std::mem::replace(&mut self.begun, true) {
             self.line.clear();
@@ -210,16 +205,16 @@ impl SseDecoder {
                 self.data_line(value, events);
                 self.dispatch(events);
             }
-            // A value without a field: an error that was written into the stream as it is.
+            // JSON without a field name: an error that the server wrote directly into the stream.
             _ if line.starts_with('{') => self.data_line(line, events),
-            // Comments have an empty field; ids and retry times mean nothing here.
+            // Comments have an empty field name. IDs and retry times are not used.
             _ => {}
         }
         Ok(())
     }
 
-    /// Adds a line to the data. Lines of one event are parts of one text; where the only line so far is a value by
-    /// itself, the server has left out the empty line behind it.
+    /// Appends a line to the event's data. If the data so far is one line with a complete value, the server omitted the
+    /// blank line after it, so that event is emitted first.
     fn data_line(&mut self, value: &str, events: &mut Vec<SseEvent>) {
         #[cfg(test)]
         {
@@ -253,7 +248,7 @@ fn is_whole(data: &str) -> bool {
     data.trim() == DONE || serde_json::from_str::<IgnoredAny>(data).is_ok()
 }
 
-/// Follows the brackets of a JSON value byte by byte, so that its end is known without reading it again.
+/// Tracks the brackets of a JSON value byte by byte, to find its end without rescanning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Balance {
     depth: usize,
@@ -263,7 +258,6 @@ pub(crate) struct Balance {
 }
 
 impl Balance {
-    /// Takes in the next byte.
     pub(crate) fn take(&mut self, byte: u8) {
         if self.in_string {
             let is_escape = byte == b'\\' && !self.escaped;
@@ -282,7 +276,7 @@ impl Balance {
         }
     }
 
-    /// Whether what was opened is closed.
+    /// Whether at least one bracket was opened and all are closed.
     pub(crate) const fn is_complete(self) -> bool {
         self.opened && self.depth == 0 && !self.in_string
     }

@@ -1,20 +1,20 @@
-//! What a provider wants back with its own answer.
+//! Provider state: the parts of a response that must be sent back with it in later requests.
 //!
-//! Models that think before they call a tool go on from their thoughts, and servers do not keep those: `DeepSeek` and
-//! Kimi want `reasoning_content` again, Ollama `reasoning`, Gemini a signature with each call, `OpenRouter` its
-//! `reasoning_details`. Without them the next request is refused, and no tool can be used.
+//! Models that reason before a tool call continue from that reasoning, and servers do not store it. `DeepSeek` and Kimi
+//! expect `reasoning_content` back, Ollama `reasoning`, Gemini a signature with each call, and `OpenRouter` its
+//! `reasoning_details`. Without it, the next request is rejected and tools cannot be used.
 //!
-//! Messages and Responses also need the order of an answer's parts. Their state is a layout: a list of the reasoning blocks, with
-//! placeholders for the texts and calls between them.
+//! Messages and Responses also need the order of a response's parts. Their state is a layout: a list of the reasoning
+//! blocks, with placeholders for the texts and calls between them.
 //!
-//! The fields go back as they came, to the provider that sent them and to no other. Rejected: giving back whatever is not
-//! known here, for strict servers refuse fields that they only write.
+//! Fields are sent back unchanged, and only to the provider that sent them. Unknown fields are not sent back, because
+//! strict servers reject their own output-only fields.
 
 use anthill_contracts::ports::model::ProviderState;
 use anthill_contracts::ports::tool::ToolCall;
 use serde_json::{Map, Value, json};
 
-/// Fields of a message that go back with it.
+/// Message fields that are sent back.
 pub(super) const OF_MESSAGE: [&str; 4] = [
     "reasoning",
     "reasoning_content",
@@ -22,13 +22,13 @@ pub(super) const OF_MESSAGE: [&str; 4] = [
     "extra_content",
 ];
 
-/// Fields of a tool call that go back with it.
+/// Tool call fields that are sent back.
 pub(super) const OF_CALL: [&str; 2] = ["extra_content", "provider_specific_fields"];
 
-/// Fields of a part that come piece by piece.
+/// Fields of a part that arrive in fragments.
 const GROWING: [&str; 5] = ["text", "summary", "data", "thinking", "signature"];
 
-/// Keeps these fields of a piece: texts grow, lists get longer, and of anything else the last one counts.
+/// Merges `fields` of `piece` into `kept`. Strings and arrays are appended, and other values are replaced.
 pub(super) fn keep(piece: &Value, fields: &[&str], kept: &mut Map<String, Value>) {
     for field in fields {
         match (&piece[*field], kept.get_mut(*field)) {
@@ -42,7 +42,7 @@ pub(super) fn keep(piece: &Value, fields: &[&str], kept: &mut Map<String, Value>
     }
 }
 
-/// Adds a part, or more of the last one.
+/// Appends a part, or merges it into the last one if it has the same index and type.
 fn add(part: &Value, parts: &mut Vec<Value>) {
     let is_more = |last: &Map<String, Value>| {
         part["index"].is_number()
@@ -55,7 +55,7 @@ fn add(part: &Value, parts: &mut Vec<Value>) {
     }
 }
 
-/// Takes in the first piece of a part whole, and of later ones what grows.
+/// Merges a fragment into `part`. The first is copied whole, and later ones contribute only their [`GROWING`] fields.
 pub(super) fn join(piece: &Value, part: &mut Map<String, Value>) {
     let Value::Object(fields) = piece else { return };
     if part.is_empty() {
@@ -65,13 +65,13 @@ pub(super) fn join(piece: &Value, part: &mut Map<String, Value>) {
     keep(piece, &GROWING, part);
 }
 
-/// The state of an answer of chat completions; nothing where nothing is wanted back.
+/// Returns the state of a Chat Completions response, or `None` if nothing needs to be sent back.
 pub(super) fn of_answer(message: &Map<String, Value>, calls: &[&Map<String, Value>]) -> Option<Value> {
     let is_empty = message.is_empty() && calls.iter().all(|call| call.is_empty());
     (!is_empty).then(|| json!({ "message": message, "calls": calls }))
 }
 
-/// Puts the state of an answer of chat completions back into its message.
+/// Restores the state of a Chat Completions response into its message.
 pub(super) fn give_back(state: &Value, message: &mut Value) {
     put(&state["message"], message);
     let calls = message.get_mut("tool_calls").and_then(Value::as_array_mut);
@@ -86,28 +86,27 @@ fn put(fields: &Value, into: &mut Value) {
     }
 }
 
-/// One part of an earlier answer.
+/// One part of an earlier response.
 pub(super) enum Slot<'a> {
-    /// A reasoning block, as it came.
+    /// A reasoning block, unchanged.
     Thought(&'a Value),
-    /// A text that is not blank, and its phase or null.
+    /// Non-blank text, and its phase or null.
     Text(&'a str, &'a Value),
-    /// A tool call.
     Call(&'a ToolCall),
 }
 
-/// Returns the placeholder for the next `bytes` of an answer's text.
+/// Returns the placeholder for the next `bytes` of a response's text.
 pub(super) fn text_slot(bytes: usize, phase: &Value) -> Value {
     json!({ "type": "text", "bytes": bytes, "phase": phase })
 }
 
-/// Returns the placeholder for an answer's next call.
+/// Returns the placeholder for a response's next tool call.
 pub(super) fn call_slot() -> Value {
     json!({ "type": "call" })
 }
 
-/// Returns the parts of an answer in the order of its layout, and then whatever the layout does not place. Only reasoning of the
-/// given types is kept, because the layout may come from another protocol.
+/// Returns the parts of a response in layout order, followed by any that the layout does not cover. Only reasoning of
+/// the types in `thoughts` is included, because the layout may come from another protocol.
 pub(super) fn in_order<'a>(
     layout: Option<&'a Value>,
     thoughts: &[&str],
@@ -139,7 +138,7 @@ pub(super) fn in_order<'a>(
     slots
 }
 
-/// The state of an earlier answer, where it is this provider's.
+/// Returns the state of an earlier response if it came from `provider`.
 pub(super) fn of<'a>(provider: &str, state: Option<&'a ProviderState>) -> Option<&'a Value> {
     state
         .filter(|state| state.provider == provider)

@@ -1,4 +1,4 @@
-//! A request as one provider is sent it: its protocol, output limit, schema and configured additions.
+//! Builds the request for one provider and model: its protocol, output limit, schema and configured additions.
 
 use std::borrow::Cow;
 
@@ -24,44 +24,39 @@ use crate::config::{ProviderConfig, ProviderKind};
 pub(crate) struct Target<'a> {
     /// The provider's name.
     pub(crate) name: &'a str,
-    /// The provider's configuration.
     pub(crate) config: &'a ProviderConfig,
-    /// The facts about the model.
     pub(crate) facts: &'a ModelFacts,
 }
 
 /// A request that is ready to send.
 pub(crate) struct Outgoing {
-    /// Its protocol.
     pub(crate) kind: ProviderKind,
-    /// The operation that it asks for.
     pub(crate) api: ModelApi,
-    /// Whether it goes to Chat Completions although the provider is configured for Responses.
+    /// Whether the request uses Chat Completions although the provider is configured for Responses.
     pub(crate) tries_chat: bool,
-    /// Where it goes.
     pub(crate) url: Url,
-    /// The model's own headers.
+    /// The headers configured for the model.
     pub(crate) headers: HeaderMap,
-    /// Its body, or the fields that are added to a client's.
+    /// The body, or the fields to add to the body of `client`.
     pub(crate) body: Value,
-    /// The body of a client of the model endpoint.
+    /// The request from a client of the model endpoint, if this forwards one.
     pub(crate) client: Option<Upstream>,
-    /// Its output limit.
+    /// The output limit in tokens.
     pub(crate) limit: u32,
-    /// The names of the optional parts that it has.
+    /// The names of the optional parts that the request contains.
     pub(crate) optional: Vec<&'static str>,
-    /// The settings that were left out because the server rejects them.
+    /// The settings that were omitted because the server rejects them.
     pub(crate) dropped: Vec<&'static str>,
 }
 
 impl Target<'_> {
-    /// Returns the dialect to start with.
+    /// Returns the dialect to use until another one is learned.
     pub(crate) fn first_dialect(self) -> Dialect {
         let url = self.config.endpoint(self.name).ok();
         let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
         Dialect {
             uses_responses: host == "api.openai.com",
-            // Many compatible servers silently ignore the newer name, which would drop the limit.
+            // Many compatible servers silently ignore the newer name, which would remove the limit.
             renames_limit: host.ends_with(".openai.azure.com"),
             ..Dialect::default()
         }
@@ -74,7 +69,7 @@ impl Target<'_> {
         }
     }
 
-    /// Returns the API of its first request.
+    /// Returns the API that the first request uses.
     pub(crate) fn api(self) -> ModelApi {
         api_of(self.kind(&self.first_dialect()))
     }
@@ -111,7 +106,7 @@ impl Target<'_> {
         }
     }
 
-    /// Returns a request with this body, at the address of its operation.
+    /// Returns a request with `body`, the URL for `api`, and the model's configured headers and query.
     pub(super) fn addressed(self, kind: ProviderKind, api: ModelApi, body: Value, limit: u32) -> Outgoing {
         let own = self.facts.options.extras();
         let mut url = self
@@ -135,7 +130,7 @@ impl Target<'_> {
         }
     }
 
-    /// Addresses a request to a server and slot.
+    /// Directs a request to the given server and slot.
     pub(crate) fn place(self, outgoing: &mut Outgoing, placement: Placement, dialect: &Dialect) {
         if let Some(replica) = placement
             .server
@@ -159,7 +154,7 @@ impl Target<'_> {
         let mut system = Cow::Borrowed(request.system.as_str());
         let mut sent = None;
         let mut wants_object = false;
-        // A server that enforces the schema by a grammar, such as llama.cpp, leaves the model no way to call a tool.
+        // On a server that enforces the schema with a grammar, such as llama.cpp, the model could not call a tool.
         let takes_both = request.hints.schema_with_tools
             || (matches!(self.name, "anthropic" | "openai") && kind != ProviderKind::Openai);
         if let Some(answer) = request
@@ -173,7 +168,7 @@ impl Target<'_> {
                 wants_object =
                     sent.is_none() && kind == ProviderKind::Openai && answer.schema["type"] == "object";
             }
-            // The prompt lists the fields without `lessons`, so only the first line is the same.
+            // The prompt lists the fields without `lessons`, so compare only the first line.
             let is_described = || {
                 answer
                     .describe()
@@ -201,7 +196,7 @@ impl Target<'_> {
         let is_claude = request.model.name().to_ascii_lowercase().contains("claude");
         let marker = match kind {
             ProviderKind::Anthropic => Some(Marker::Anthropic),
-            // Gateways such as OpenRouter and LiteLLM pass Anthropic's markers on.
+            // Gateways such as OpenRouter and LiteLLM forward Anthropic's markers.
             ProviderKind::Openai if is_claude => Some(Marker::Anthropic),
             _ => pays_for_writes.then_some(Marker::Openai),
         };
@@ -221,7 +216,7 @@ impl Target<'_> {
 }
 
 impl Outgoing {
-    /// Returns its body as it is sent. A client's body is not kept any longer.
+    /// Serializes the body for sending. A client's body is moved out in the process.
     pub(crate) fn take_text(&mut self) -> String {
         match &mut self.client {
             Some(client) => merged(std::mem::take(&mut client.body), &self.body).to_string(),
@@ -229,7 +224,7 @@ impl Outgoing {
         }
     }
 
-    /// Returns the assembly for its response.
+    /// Returns a new assembler for the response.
     pub(crate) fn assembly(&self) -> Box<dyn Assembly> {
         match self.kind {
             _ if !self.api.generates() => Box::<single::Single>::default(),

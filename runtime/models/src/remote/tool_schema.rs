@@ -1,6 +1,7 @@
-//! A tool's schema in the form that providers accept: a plain object at the root, and `items` in every array.
+//! Conversion of a tool's schema to the form that providers accept: a plain object at the root, and `items` in every
+//! array.
 //!
-//! That form may allow more than the original, against which the arguments are still validated.
+//! The result may allow more than the original schema, but the arguments are still validated against the original.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use serde_json::{Map, Value, json};
 /// The keywords that providers reject at the root.
 const REJECTED: [&str; 6] = ["$ref", "allOf", "anyOf", "oneOf", "not", "enum"];
 
-/// Most subschemas that are merged into the root. References may form a cycle.
+/// Maximum number of subschemas merged into the root. References may form a cycle.
 const PARTS_MAX: usize = 256;
 
 pub(super) fn accepted(schema: &Value) -> Value {
@@ -35,7 +36,7 @@ pub(super) fn accepted(schema: &Value) -> Value {
     root
 }
 
-/// Gives the root the properties of all its parts, and requires those of the parts that always apply.
+/// Copies the properties of all subschemas to the root. Only subschemas that always apply contribute to `required`.
 fn merge_parts(schema: &Value, root: &mut Value) {
     let mut properties = BTreeMap::<&String, Vec<&Value>>::new();
     let mut required = BTreeSet::new();

@@ -1,10 +1,12 @@
-//! The tries of one request: waits, retries, changes of form, and the reply that comes of them.
+//! The retry loop of one request: waits, retries, dialect changes and the final reply.
 //!
-//! Tries go out at the pace that the provider bears (`limiter.rs`), and failures are retried as long as they are a small part of
-//! all requests (`retries.rs`). During an outage, the timeout decides how long a request waits, not the number of its tries.
+//! Attempts are rate limited (`limiter.rs`), and failures are retried as long as retries are a small fraction of all
+//! requests (`retries.rs`). During an outage, the timeout and not the number of attempts determines how long a request
+//! waits.
 //!
-//! That holds only for tries that cost nothing. One that the provider may bill ends the call with a failed reply, because the
-//! next try needs a new reservation. Such tries never exceed `retries_max`.
+//! That applies only to attempts that cost nothing. One that the provider may bill ends the call with a failed reply,
+//! because the next attempt needs a new budget reservation. Such attempts are never retried more than `retries_max`
+//! times.
 
 use std::borrow::Cow;
 use std::sync::{Arc, PoisonError};
@@ -38,10 +40,10 @@ use crate::config::ProviderKind;
 use crate::estimate;
 use crate::metrics::{REFUSED_RETRIES_TOTAL, RETRIES_TOTAL};
 
-/// Most models of a provider whose dialect is remembered.
+/// Maximum number of dialects remembered per provider, one for each model.
 const DIALECTS_MAX: usize = 256;
 
-/// The state of one request.
+/// The state of one request across its attempts.
 pub(super) struct Tries<'a> {
     remote: &'a Remote,
     request: &'a ModelRequest,
@@ -51,25 +53,24 @@ pub(super) struct Tries<'a> {
     negotiation: Negotiation,
     left: TimeLeft,
     progress: Retry,
-    /// The last failure, in words.
     last: Option<String>,
-    /// The most output tokens that the latest try can have produced, if it has ended.
+    /// An upper bound on the output tokens of the latest attempt, if it has ended.
     produced_max: u64,
-    /// Whether a client that cannot use another try has got a part of the latest one.
+    /// Whether part of the latest attempt was relayed to a client that cannot accept a retry.
     is_seen: bool,
 }
 
-/// The end of one try.
+/// The outcome of one attempt.
 enum Outcome {
     Answered(Box<Answer>),
-    /// It failed with these token counts.
+    /// The attempt failed, with the token counts so far.
     Failed(Failure, Tally),
-    /// The request's timeout expired while it was in flight.
+    /// The request's timeout expired while the attempt was in flight.
     Expired(Tally),
 }
 
 impl<'a> Tries<'a> {
-    /// Starts the tries of a request, or continues them after one that was charged.
+    /// Starts the loop for a request, or resumes it after a billed attempt.
     pub(super) fn new(
         remote: &'a Remote,
         request: &'a ModelRequest,
@@ -102,10 +103,10 @@ impl<'a> Tries<'a> {
         }
     }
 
-    /// Sends the request until it is answered, charged or given up.
+    /// Sends the request until it succeeds, fails in a billable way, or is given up.
     pub(super) async fn run(mut self, deltas: &DeltaSink) -> Result<ModelReply, ModelError> {
         let limiter = Arc::clone(&self.limiter);
-        // Providers count a prompt by its length as well, and reserve the whole of what the answer may have.
+        // Providers' rate limiters also estimate the prompt from its length, and reserve the whole output limit.
         let tokens = estimate::prompt_tokens_usual(self.request) + u64::from(self.request.answer_tokens_max);
         loop {
             let wait = std::mem::take(&mut self.progress.wait);
@@ -220,7 +221,7 @@ impl<'a> Tries<'a> {
         }
     }
 
-    /// Returns the counts of a failed try that are final, and the most output tokens that it can have produced.
+    /// Returns the final token counts of a failed attempt and an upper bound on its output tokens.
     fn charge(&self, failure: &Failure, tally: Tally, limit: u32) -> (Tally, u32) {
         let produced = self.produced_max.saturating_add(tally.tokens_out.unwrap_or(0));
         let produced = u32::try_from(produced).ok().filter(|_| failure.ends_generation());
@@ -232,7 +233,7 @@ impl<'a> Tries<'a> {
         (tally, produced.map_or(limit, |produced| produced.min(limit)))
     }
 
-    /// Returns the provider's refusal of a client's request as a reply, because the client may act on it.
+    /// Converts the provider's rejection of a client's request to a reply, so that the client can act on it.
     fn refusal(&self, failure: &Failure, outgoing: &Outgoing) -> Option<ModelReply> {
         let raw = self.request.raw.as_ref()?;
         let error =
@@ -246,7 +247,7 @@ impl<'a> Tries<'a> {
         let (status, object) = failure.error.as_deref().cloned().unwrap_or_default();
         let mut object = Object::of(&object);
         if outgoing.api != raw.api {
-            // The other protocol's names for the kind of error and for its field would mislead.
+            // The other protocol's error type and field name would be misleading.
             let code = object
                 .read::<Option<String>>("code")
                 .filter(|_| failure.kind == FailureKind::Refused);
@@ -256,7 +257,7 @@ impl<'a> Tries<'a> {
         Some(anthill_endpoint::refused(&error.into(), status, &object))
     }
 
-    /// Decides what follows a failure. `outage` is the time until the next probe, if the breaker is open.
+    /// Decides whether to retry after a failure. `outage` is the time until the next probe, if the breaker is open.
     fn after(
         &mut self,
         failure: Failure,
@@ -275,10 +276,10 @@ impl<'a> Tries<'a> {
             let error = self.weigh(failure, outgoing).into_error(provider, model, attempt);
             return AfterFailure::Stop(self.give_up(error));
         };
-        // A busy provider refuses many of them. An outage is told once, by the breaker.
+        // Only debug level, because a busy provider rejects many attempts. The breaker logs an outage once.
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         tracing::debug!(%provider, %model, attempt, wait_ms, reason = failure.outline(), "model request failed, retrying");
-        // A provider may repeat the prompt in its words.
+        // The provider's message may quote the prompt.
         tracing::trace!(reason = %failure, "what the provider said");
         counter!(RETRIES_TOTAL, "provider" => provider.to_owned()).increment(1);
         deltas(ModelDelta::Retry { attempt, wait });
@@ -292,15 +293,15 @@ impl<'a> Tries<'a> {
         AfterFailure::Retry(self.progress)
     }
 
-    /// Returns the delay before the next try, or `None` to give up. Probes of an open breaker do not count as retries. A daemon's
-    /// requests go on after their retries are used up, unless a fallback can take over.
+    /// Returns the delay before the next attempt, or `None` to give up. Probes of an open breaker do not count as
+    /// retries. A daemon's requests continue after their retries are exhausted, unless a fallback can take over.
     fn wait_after(&mut self, failure: &Failure, outage: Option<Duration>) -> Option<Duration> {
         let retries_max = self.target.config.retries_max;
         if !failure.may_pass() || retries_max == 0 {
             return None;
         }
         let has_fallback = self.turns.fallback().is_some();
-        // The row itself may cause this status, and would then keep the breaker open for all other requests.
+        // The table row itself may cause this status, and would then keep the breaker open for all other requests.
         if self.turns.is_for_row()
             && !has_fallback
             && self.progress.sent > retries_max
@@ -321,7 +322,7 @@ impl<'a> Tries<'a> {
                 .flatten();
             return (is_patient && !(has_fallback && outage.is_some())).then(|| outage.unwrap_or(wait));
         }
-        // A request that came too fast is no burden when it comes again at the right pace.
+        // Retrying a rate-limited request at the permitted rate adds no load, so it needs no budget.
         if !failure.is_busy && !self.with_retries(RetryBudget::may_retry) {
             counter!(REFUSED_RETRIES_TOTAL, "provider" => self.target.name.to_owned()).increment(1);
             return (is_patient && !has_fallback).then(|| backoff.wait(u32::MAX, None));
@@ -334,7 +335,7 @@ impl<'a> Tries<'a> {
         act(&mut retries, self.remote.clock.mono())
     }
 
-    /// Takes what several requests in a row were told alike for a refusal of the account.
+    /// Reclassifies a rejection as an account error if several requests in a row got the same message.
     fn weigh(&self, failure: Failure, outgoing: &Outgoing) -> Failure {
         if failure.kind != FailureKind::Refused
             || super::rejects_paging(self.request, &failure.detail)
@@ -359,7 +360,7 @@ impl<'a> Tries<'a> {
         let timeout = self.target.config.timeout.duration();
         let attempts = self.progress.sent;
         let last = || self.last.as_ref().map(|last| format!("last failure: {last}"));
-        // Neither a try nor an outage: its limits left nothing for this request.
+        // With no attempt and no outage, the rate limit must have blocked the request.
         let full = || (attempts == 0).then(|| "the provider's rate limit is too low".to_owned());
         ModelError::Unavailable {
             provider: self.target.name.to_owned(),
@@ -371,7 +372,7 @@ impl<'a> Tries<'a> {
         }
     }
 
-    /// Notes the error for the provider's health, and returns it, or the switch to a fallback in its place.
+    /// Records the error in the provider's health. Returns it, or a switch to the fallback model if that applies.
     fn give_up(&self, error: ModelError) -> ModelError {
         self.remote.limiters.ended(Some(&error));
         match self
@@ -387,7 +388,7 @@ impl<'a> Tries<'a> {
         }
     }
 
-    /// Returns a reply with the cost of a try that the provider accepted, and remembers the form that it accepted.
+    /// Returns a reply with the cost of an attempt that the provider accepted, and remembers the accepted dialect.
     fn bill(&self, (tally, limit): (Tally, u32), is_silent: bool) -> ModelReply {
         if let Some(dialect) = self.negotiation.learned() {
             let mut dialects = self
@@ -415,7 +416,8 @@ impl<'a> Tries<'a> {
         reply
     }
 
-    /// A failed try costs tokens and money, but no step: retries must not use up a task's steps.
+    /// Returns the reply for a billed failure. It costs tokens and money but no step, because retries must not use up a
+    /// task's steps.
     fn paid_failure(&self, text: String, charge: (Tally, u32), next: AfterFailure) -> ModelReply {
         let billed = self.bill(charge, false);
         ModelReply {
@@ -445,7 +447,7 @@ impl<'a> Tries<'a> {
         let truncated = truncated.then(|| ModelWarning::PromptTruncated { model: model.clone() });
         let is_unpriced = self.target.facts.price.is_none();
         let unpriced = is_unpriced.then(|| ModelWarning::Unpriced { model: model.clone() });
-        // llama.cpp reports a response that it truncated as completed.
+        // llama.cpp reports a truncated response as completed.
         let is_at_limit = answer.tally.tokens_out == Some(outgoing.limit.into());
         let is_cut =
             outgoing.kind == ProviderKind::Responses && answer.stop == StopReason::End && is_at_limit;

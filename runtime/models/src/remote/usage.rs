@@ -1,8 +1,8 @@
-//! What a provider counted, as far as it can be true, and what is charged where it cannot.
+//! Validation and billing of the token counts that providers report.
 //!
-//! Servers leave counts out, send zeros, fractions, texts, negative numbers and counters that ran over; later events
-//! of a stream repeat a field as zero. None of that makes a call free: each side of a call is charged as it was
-//! counted or, failing that, at the bound that was reserved for it.
+//! Servers omit counts or send zeros, fractions, strings, negative numbers and overflowed counters, and later stream
+//! events may repeat a field as zero. None of this makes a call free: input and output are each charged as reported if
+//! that is plausible, and otherwise at the reserved upper bound.
 
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::model::{Billing, Counted, ModelReply, ModelRequest, Price, Rates, Usage};
@@ -11,38 +11,36 @@ use serde_json::Value;
 
 use crate::estimate;
 
-/// How far a count may lie above the bound that was reserved and still be believed, as a factor. Providers add prompts
-/// of their own, and thoughts may be counted beyond the limit of the answer.
+/// The factor by which a count may exceed the reserved bound and still be plausible. Providers add their own prompts,
+/// and reasoning may be counted beyond the output limit.
 const ABOVE_BOUND_MAX: u64 = 16;
 
-/// Tokens that are believed whatever the bound was.
+/// Tokens that are plausible regardless of the bound.
 const BELIEVED_ALWAYS: u64 = 65_536;
 
 /// Tokens that are added to the bound if hosted features explain a larger count.
 const HIDDEN_TOKENS: u64 = 10_000_000;
 
-/// The counts of one answer, as they come in.
+/// The token counts reported so far for one response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Tally {
-    /// Tokens of the prompt, cached ones included.
+    /// Prompt tokens, including cached ones.
     pub(crate) tokens_in: Option<u64>,
-    /// Of these, tokens read from the provider's cache.
+    /// The part of `tokens_in` that was read from the cache.
     pub(crate) cached_in: Option<u64>,
-    /// Of these, tokens written to the provider's cache.
+    /// The part of `tokens_in` that was written to the cache.
     pub(crate) cache_written: Option<u64>,
-    /// Of those, tokens that Anthropic keeps for an hour.
+    /// The part of `cache_written` that Anthropic caches for an hour.
     pub(crate) cache_written_long: Option<u64>,
-    /// Tokens of the answer.
     pub(crate) tokens_out: Option<u64>,
-    /// Of these, tokens of reasoning.
+    /// The part of `tokens_out` that was reasoning.
     pub(crate) reasoning: Option<u64>,
-    /// Both together, where a provider says that.
+    /// The sum of input and output, if the provider reports it.
     pub(crate) total: Option<u64>,
 }
 
 impl Tally {
-    /// Takes in later counts. They are cumulative, so the larger of two counts is the later one, and a field that is
-    /// absent or zero says nothing.
+    /// Merges later counts. They are cumulative, so the larger value wins, and a missing or zero field changes nothing.
     pub(crate) fn merge(&mut self, later: Self) {
         let larger = |old: &mut Option<u64>, new: Option<u64>| *old = (*old).max(new);
         larger(&mut self.tokens_in, later.tokens_in);
@@ -54,13 +52,14 @@ impl Tally {
         larger(&mut self.total, later.total);
     }
 
-    /// The tokens that count for the provider's rate, where it has counted both sides: cached ones are often free.
+    /// Returns the tokens that count towards the rate limit, if both input and output were reported. Cached tokens are
+    /// excluded, because they are often exempt.
     pub(crate) fn used(self) -> Option<u64> {
         let tokens_in = self.tokens_in?.saturating_sub(self.cached_in.unwrap_or(0));
         Some(tokens_in.saturating_add(self.tokens_out?))
     }
 
-    /// Reads the counts of both `OpenAI` protocols, by the names that servers use for them.
+    /// Parses the usage of either `OpenAI` protocol, under any of the field names that servers use.
     pub(crate) fn of_openai(usage: &Value) -> Self {
         let first = |names: &[&str]| {
             names
@@ -68,7 +67,7 @@ impl Tally {
                 .find_map(|name| count(usage, name).filter(|tokens| *tokens > 0))
         };
         let outputs = ["/completion_tokens", "/output_tokens"];
-        // Some gateways keep Anthropic's convention, in which the prompt's count leaves out cached tokens.
+        // Some gateways follow Anthropic's convention, in which the prompt count excludes cached tokens.
         let cached = ["/cache_read_input_tokens", "/cache_creation_input_tokens"].map(|name| first(&[name]));
         let cached = cached.into_iter().flatten().fold(0, u64::saturating_add);
         let whole = |tokens: u64| {
@@ -101,7 +100,7 @@ impl Tally {
         }
     }
 
-    /// Drops the counts that were still growing when a response broke off.
+    /// Drops the counts that are not final in an interrupted response.
     pub(crate) fn unfinished(self) -> Self {
         Self {
             tokens_out: None,
@@ -110,8 +109,8 @@ impl Tally {
         }
     }
 
-    /// What is charged. `is_silent` says that the answer has no text, no thoughts and no calls, so that no tokens out
-    /// can be true.
+    /// Returns the usage to charge and its source. `is_silent` means that the response has no text, reasoning or calls,
+    /// so that zero output tokens is plausible.
     pub(crate) fn settle(self, request: &ModelRequest, is_silent: bool) -> (Usage, Counted) {
         let bound_in = estimate::prompt_tokens_max(request);
         let bound_out = u64::from(request.answer_tokens_max);
@@ -129,11 +128,11 @@ impl Tally {
             .total
             .filter(|tokens| is_believed(*tokens, bound_in.saturating_add(bound_out)));
         let tokens_in = counted_in.or_else(|| rest(total, counted_out));
-        // Some count thoughts in the sum alone; they are billed as the rest of the answer.
+        // Some providers include reasoning only in the total. It is billed as output.
         let tokens_out = counted_out.max(rest(total, counted_in));
         let (tokens_in, tokens_out, counted) = match (tokens_in, tokens_out, total) {
             (Some(tokens_in), Some(tokens_out), _) => (tokens_in, tokens_out, Counted::Provider),
-            // How the sum is cut is not known; most of it as the dearer side.
+            // The split is unknown, so attribute as much as possible to output, which costs more.
             (None, None, Some(total)) => {
                 let tokens_out = bound_out.min(total);
                 (total - tokens_out, tokens_out, Counted::Partly)
@@ -155,7 +154,7 @@ impl Tally {
         (usage, counted)
     }
 
-    /// Returns a reply that holds nothing but the usage and the cost of a try.
+    /// Returns a reply that contains only the usage and cost of an attempt.
     pub(crate) fn bill(self, request: &ModelRequest, is_silent: bool, price: Option<Price>) -> ModelReply {
         let (mut usage, counted) = self.settle(request, is_silent);
         let bound = |tokens: u64, bound: u64| {
@@ -174,7 +173,7 @@ impl Tally {
             usage.cached_in = 0;
             usage.cache_written = 0;
         }
-        // An hour in the cache costs twice the input price.
+        // A write to the one-hour cache costs twice the input price.
         let long = Rates {
             input: rates.input.saturating_mul(2).saturating_sub(rates.cache_write),
             ..rates
@@ -214,7 +213,7 @@ impl Tally {
     }
 }
 
-/// A count in an object, whatever its form; nothing where it is absent, negative or no number.
+/// Reads the count at `pointer` from a number or a string. Returns `None` if it is missing, negative or not numeric.
 pub(crate) fn count(object: &Value, pointer: &str) -> Option<u64> {
     number(object.pointer(pointer)?)
 }
@@ -230,7 +229,7 @@ fn number(value: &Value) -> Option<u64> {
     }
 }
 
-/// A fraction of a token is a token.
+/// Rounds a fractional token count up.
 fn whole(number: f64) -> Option<u64> {
     #[expect(
         clippy::cast_possible_truncation,
@@ -240,7 +239,7 @@ fn whole(number: f64) -> Option<u64> {
     (number.is_finite() && number >= 0.0).then(|| number.ceil() as u64)
 }
 
-/// Whether a count can be true: not zero, for nothing is asked in no words, and not absurdly above what was asked.
+/// Whether a count is plausible: not zero, and not far above `bound`.
 const fn is_believed(tokens: u64, bound: u64) -> bool {
     tokens > 0
         && tokens

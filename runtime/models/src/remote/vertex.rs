@@ -7,20 +7,20 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::target::Outgoing;
 use crate::config::ProviderKind;
 
-/// The end of a base URL that selects this form.
+/// The URL path segment that identifies a Vertex AI endpoint.
 const PUBLISHER: &str = "/publishers/anthropic/";
 
-/// Vertex's name for the version of Messages that anthill speaks.
+/// Vertex's name for the Messages API version that anthill uses.
 const VERSION: &str = "vertex-2023-10-16";
 
-/// The characters of a model's name that are escaped, so that it cannot select another resource.
+/// The characters that are escaped in a model name, so that it cannot select another resource.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'@');
 
-/// Readdresses a request to Vertex and returns its body. Other providers' requests are unchanged.
+/// Rewrites a Vertex request's URL and returns its adapted body. Other providers' requests are unchanged.
 pub(super) fn adapt(outgoing: &mut Outgoing, model: &str, text: String) -> String {
     let location = outgoing.url.path().split_once(PUBLISHER);
     let Some((location, _)) = location.filter(|_| outgoing.kind == ProviderKind::Anthropic) else {

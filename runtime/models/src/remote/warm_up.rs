@@ -1,6 +1,7 @@
-//! Sends the first of several requests with a common prefix ahead of the others.
+//! Prompt cache warm-up: sends the first of several requests with a common prefix ahead of the others.
 //!
-//! A provider's cache has an entry only once a response has started. Rows or subtasks that start together would each pay to write it.
+//! A provider creates a cache entry only once a response has started. Rows or subtasks that start together would
+//! otherwise each pay to write it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 /// Providers do not cache a prefix below about 1 000 tokens.
 const PREFIX_BYTES_MIN: usize = 4096;
 
-/// The longest wait for the first request. By then its prompt has been read, even if the model is still reasoning.
+/// Maximum wait for the first request. By then its prompt has been processed, even if the model is still reasoning.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The time for which providers keep an unused entry.
@@ -28,8 +29,8 @@ const PREFIXES_MAX: usize = 1024;
 pub(super) struct WarmUps(Mutex<BTreeMap<Digest, (Duration, watch::Receiver<bool>)>>);
 
 impl WarmUps {
-    /// Waits until a request may be sent, and returns the sink to send it with. The first request's sink releases the others at its
-    /// first use, or when it is dropped.
+    /// Waits until a request may be sent, and returns the sink to send it with. The first request's sink releases the
+    /// others on its first delta or when dropped.
     pub(super) async fn wait(&self, request: &ModelRequest, now: Duration, deltas: DeltaSink) -> DeltaSink {
         let Some(prefix) = prefix_of(request) else {
             return deltas;
@@ -51,13 +52,13 @@ impl WarmUps {
             *used = now;
             started.clone()
         };
-        // Whether the first request has started, ended or stalled, this one is sent next.
+        // Proceed whether the first request has started, ended or stalled.
         drop(tokio::time::timeout(WAIT_MAX, started.wait_for(|started| *started)).await);
         deltas
     }
 }
 
-/// Returns the hash of what a task's first request shares with others, if that is long enough to be cached.
+/// Returns the hash of the prefix that a task's first request shares with others, if it is long enough to be cached.
 fn prefix_of(request: &ModelRequest) -> Option<Digest> {
     let [first] = &request.messages[..] else {
         return None;

@@ -1,4 +1,4 @@
-//! What the three protocols build a request body from, and its cache markers.
+//! The inputs from which the three protocols build a request body, and the placement of cache markers.
 
 use std::borrow::Cow;
 
@@ -10,33 +10,31 @@ use super::dialect::{self, Dialect};
 use super::state;
 use crate::config::ProviderKind;
 
-/// A shared start of the first message that is shorter than this gets no cache marker of its own.
+/// A shared prefix of a message gets its own cache marker only if it is at least this long.
 const SHARED_BYTES_MIN: usize = 1024;
 
-/// What a protocol builds a body from.
+/// The inputs from which a protocol builds a request body.
 pub(crate) struct Wire<'a> {
-    /// The request.
     pub(crate) request: &'a ModelRequest,
-    /// The system prompt.
     pub(crate) system: Cow<'a, str>,
-    /// The output limit.
+    /// The output limit in tokens.
     pub(crate) limit: u32,
     /// The schema to enforce, and whether it is in the closed form that strict decoding needs.
     pub(crate) schema: Option<(Value, bool)>,
-    /// Whether to ask for any JSON object, in place of a schema that cannot be enforced.
+    /// Whether to request any JSON object, because the schema cannot be enforced.
     pub(crate) wants_object: bool,
     pub(super) dialect: &'a Dialect,
     pub(super) marker: Option<Marker>,
     pub(super) is_cached: bool,
     pub(super) kind: ProviderKind,
-    /// The number of messages that other requests share whole, and the shared bytes of the next one.
+    /// The number of messages shared in full with other requests, and the number of shared bytes in the next one.
     pub(super) shared: (usize, usize),
 }
 
-/// Returns the end of the prefix that a request shares with others, as [`Wire::shared`] has it.
+/// Returns the end of the prefix that a request shares with others, in the form of [`Wire::shared`].
 pub(super) fn shared_prefix(request: &ModelRequest) -> (usize, usize) {
     let mut bytes = request.hints.shared_bytes.unwrap_or(0);
-    // No other request is likely to have the whole of the last message.
+    // The last message is unlikely to be shared in full.
     let earlier = request
         .messages
         .iter()
@@ -49,7 +47,7 @@ pub(super) fn shared_prefix(request: &ModelRequest) -> (usize, usize) {
     (whole.count(), bytes)
 }
 
-/// The way in which a model is told what to cache. Other models cache by themselves, at no extra cost.
+/// The kind of cache marker that a model needs. Models without one cache automatically, at no extra cost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Marker {
     /// `cache_control`; without it nothing is cached.
@@ -59,22 +57,23 @@ pub(super) enum Marker {
 }
 
 impl Wire<'_> {
-    /// Returns the state of an earlier answer, if it is to be sent back.
+    /// Returns the state of an earlier response, if it should be sent back.
     pub(crate) fn state<'a>(&self, state: Option<&'a ProviderState>) -> Option<&'a Value> {
         let is_dropped = self.dialect.drops(dialect::THOUGHTS) || self.dialect.drops(dialect::STALE_THOUGHTS);
         state::of(self.request.model.provider(), state).filter(|_| !is_dropped)
     }
 
-    /// Returns the system prompt as parts of this type, if it needs a cache marker.
+    /// Returns the system prompt as content parts of type `kind`, if it needs a cache marker.
     pub(crate) fn marked_system(&self, kind: &str) -> Option<Value> {
         Some(json!([self.marked(kind, &self.system)?]))
     }
 
-    /// Returns the text of the user message at this position as parts of this type. Providers reject blank ones.
+    /// Returns the text of the user message at `position` as content parts of type `kind`. Blank parts are omitted,
+    /// because providers reject them.
     pub(crate) fn text_parts(&self, kind: &str, position: usize, text: &str) -> Vec<Value> {
         let (messages, bytes) = self.shared;
-        // Only Messages takes a marker on a reply. Elsewhere the last two shared questions have one, because `OpenAI` reads the
-        // entry of the previous turn only at a marker.
+        // Only Messages allows a marker on an assistant message. Other protocols mark the last two shared user
+        // messages, because `OpenAI` reads the previous turn's cache entry only at a marker.
         let is_marked_whole =
             self.kind != ProviderKind::Anthropic && position < messages && position + 4 >= messages;
         let shared = match text.len() {
@@ -98,7 +97,7 @@ impl Wire<'_> {
         }
     }
 
-    /// Returns a text part that ends a prefix which other requests share.
+    /// Returns a text part with a cache marker, or `None` if no marker applies.
     fn marked(&self, kind: &str, text: &str) -> Option<Value> {
         let is_shared =
             self.is_cached && self.request.hints.shared_bytes.is_some() && !text.trim().is_empty();
@@ -109,7 +108,8 @@ impl Wire<'_> {
         Some(json!({ "type": kind, "text": text, field: marker }))
     }
 
-    /// Adds the top-level cache fields, and returns the optional parts that are no single field of the body.
+    /// Adds the top-level cache fields. Returns the names of the request's optional parts that are not a single body
+    /// field.
     pub(super) fn finish(&self, body: &mut Value) -> Vec<&'static str> {
         let caches_all = self.is_cached && self.request.hints.continues;
         match self.marker {

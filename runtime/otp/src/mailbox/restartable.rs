@@ -1,11 +1,13 @@
-//! The way to an actor that may be started again.
+//! A mailbox that stays valid across restarts of its actor.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{MailError, Mailbox};
 
-/// Leads to whichever actor lives now. It outlives the actor, so its holders need not hear of restarts.
-/// Rejected: a registry of names, which would be asked at every call and could answer for another node of the process.
+/// A shared reference to the mailbox of an actor's current incarnation, so that holders need not track restarts.
+///
+/// A name registry is not used, because it would be queried on every call and could return an actor of another node in
+/// the same process.
 #[derive(Debug)]
 pub struct RestartableMailbox<M> {
     current: Arc<Mutex<Option<Mailbox<M>>>>,
@@ -20,7 +22,7 @@ impl<M> Clone for RestartableMailbox<M> {
 }
 
 impl<M> Default for RestartableMailbox<M> {
-    /// Leads nowhere yet: [`RestartableMailbox::get`] fails until an actor is bound.
+    /// Creates an unbound mailbox. [`RestartableMailbox::get`] fails until an actor is bound.
     fn default() -> Self {
         Self {
             current: Arc::default(),
@@ -29,17 +31,17 @@ impl<M> Default for RestartableMailbox<M> {
 }
 
 impl<M> RestartableMailbox<M> {
-    /// Leads to this actor from now on.
+    /// Points this mailbox and all its clones at a new actor.
     pub fn bind(&self, mailbox: Mailbox<M>) {
         *self.current() = Some(mailbox);
     }
 
-    /// The mailbox of the actor that was started last; [`MailError::Closed`] where none ever was.
+    /// Returns the most recently bound mailbox, or [`MailError::Closed`] if none was ever bound.
     pub fn get(&self) -> Result<Mailbox<M>, MailError> {
         self.current().clone().ok_or(MailError::Closed)
     }
 
-    /// Returns the number of messages that wait for the current actor.
+    /// Returns the number of messages queued for the current actor.
     pub fn backlog(&self) -> usize
     where
         M: Send + 'static,

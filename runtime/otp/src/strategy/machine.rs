@@ -1,4 +1,4 @@
-//! The machine: its state, its one entrance, commands, and how children are stopped.
+//! The supervisor state machine: its state, its entry point, commands, and the stopping of children.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,26 +13,26 @@ use crate::child_spec::{
     ChildId, ChildKind, ChildSpec, Restart, Shutdown, SpecError, Strategy, SupervisorSpec,
 };
 
-/// The decisions of one supervisor. See the module above.
+/// The state machine of one supervisor. See the parent module for its semantics.
 #[derive(Debug, Clone)]
 pub struct Machine<P> {
     pub(super) spec: SupervisorSpec,
-    /// In start order, because slots grow.
+    /// In start order, because slots increase.
     pub(super) children: BTreeMap<Slot, Child<P>>,
     pub(super) ids: BTreeMap<ChildId, Slot>,
     pub(super) phase: Phase,
     pub(super) restarts: Restarts,
-    /// Exits that wait until the sequence under way is over.
+    /// Exits to handle once the current sequence has finished.
     pub(super) fallen: VecDeque<(Slot, Exit)>,
-    /// A group restart got as far as this child, which did not start.
+    /// The child that failed to start during a group restart, with its error.
     pub(super) retry: Option<(Slot, String)>,
-    /// Commands that wait until the sequence under way is over.
+    /// Commands to handle once the current sequence has finished.
     pub(super) deferred: VecDeque<Deferred<P>>,
-    /// Children in `Queued`, the longest waiting first; terminated ones are skipped when their turn comes.
+    /// Children in the `Queued` state, oldest first. Terminated ones are skipped when dequeued.
     pub(super) queue: VecDeque<Slot>,
-    /// Children in `Starting`.
+    /// The number of children in the `Starting` state.
     pub(super) starting: usize,
-    /// Whose timer it is.
+    /// The child that each timer belongs to.
     pub(super) timers: BTreeMap<TimerId, Slot>,
     pub(super) cx: Cx,
     last_id: u64,
@@ -40,7 +40,7 @@ pub struct Machine<P> {
 }
 
 impl<P: Clone> Machine<P> {
-    /// Takes the static children in start order.
+    /// Creates a machine with the static children, given in start order.
     pub fn new(spec: SupervisorSpec, children: Vec<(ChildSpec, P)>) -> Result<Self, SpecError> {
         if children.len() > spec.children_max {
             return Err(SpecError::TooMany {
@@ -76,7 +76,8 @@ impl<P: Clone> Machine<P> {
         Ok(machine)
     }
 
-    /// Takes one input, and appends what must be done. Inputs about earlier lives of a child are ignored.
+    /// Handles one input, and appends the resulting actions to `out`. Inputs about earlier incarnations of a child are
+    /// ignored.
     pub fn step(&mut self, cx: Cx, input: Input<P>, out: &mut Vec<Output<P>>) {
         self.cx = cx;
         match input {
@@ -101,7 +102,6 @@ impl<P: Clone> Machine<P> {
         out.append(&mut self.out);
     }
 
-    /// The spec it was made with.
     pub fn spec(&self) -> &SupervisorSpec {
         &self.spec
     }
@@ -115,22 +115,22 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// Whether it has given its last output.
+    /// Whether the machine has produced its last action.
     pub fn is_ended(&self) -> bool {
         matches!(self.phase, Phase::Ended)
     }
 
-    /// Whether it is on its way to its end, or there.
+    /// Whether the supervisor is shutting down or has shut down.
     pub fn is_ending(&self) -> bool {
         matches!(self.phase, Phase::Ending(_) | Phase::Ended)
     }
 
-    /// The spec of a child, for logs and metrics.
+    /// Returns a child's spec, for logs and metrics.
     pub fn child_spec(&self, slot: Slot) -> Option<&ChildSpec> {
         self.children.get(&slot).map(|child| &child.spec)
     }
 
-    /// All children in start order.
+    /// Lists all children in start order.
     pub fn which_children(&self) -> Vec<ChildReport> {
         let report = |(&slot, child): (&Slot, &Child<P>)| ChildReport {
             id: child.spec.id.clone(),
@@ -141,7 +141,7 @@ impl<P: Clone> Machine<P> {
         self.children.iter().map(report).collect()
     }
 
-    /// The sums over all children.
+    /// Counts the children.
     pub fn count_children(&self) -> ChildCounts {
         let mut counts = ChildCounts::default();
         for child in self.children.values() {
@@ -155,7 +155,7 @@ impl<P: Clone> Machine<P> {
         counts
     }
 
-    /// The invariants between the parts of the state; the first one broken is named.
+    /// Checks the internal invariants, and describes the first violation.
     pub fn check(&self) -> Result<(), &'static str> {
         let starting = |child: &&Child<P>| matches!(child.state, State::Starting { .. });
         if self.children.values().filter(starting).count() != self.starting {
@@ -233,7 +233,7 @@ impl<P: Clone> Machine<P> {
         self.children.get_mut(&slot).expect("slots in use name a child")
     }
 
-    /// The state of a child, when the message is about its present life.
+    /// Returns a child's state if `incarnation` is its current one.
     pub(super) fn current(&self, slot: Slot, incarnation: Incarnation) -> Option<State> {
         let state = &self.children.get(&slot)?.state;
         (state.incarnation() == Some(incarnation)).then(|| state.clone())
@@ -256,7 +256,7 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// Puts a child down; a temporary one is forgotten, because nothing will start it again.
+    /// Marks a child as down. A temporary child is removed instead, because it never restarts.
     pub(super) fn put_down(&mut self, slot: Slot, rest: Rest) {
         match self.child(slot).spec.restart {
             Restart::Temporary => self.remove(slot),
@@ -269,7 +269,7 @@ impl<P: Clone> Machine<P> {
         self.children.iter().filter_map(live).collect()
     }
 
-    /// Those who are restarted together with this child, in start order.
+    /// Returns the children that restart together with this one, including itself, in start order.
     pub(super) fn group_of(&self, slot: Slot) -> Vec<Slot> {
         match self.spec.strategy {
             Strategy::OneForOne => vec![slot],
@@ -305,7 +305,7 @@ impl<P: Clone> Machine<P> {
     }
 }
 
-/// How many commands may wait for a sequence to finish.
+/// Maximum number of commands that wait for a sequence to finish.
 pub(super) const DEFERRED_MAX: usize = 64;
 
 impl<P: Clone> Machine<P> {
@@ -313,7 +313,8 @@ impl<P: Clone> Machine<P> {
         if self.is_ending() {
             return self.reply(caller, Err(CommandError::Stopping));
         }
-        // Starts wait for a sequence under way, because they may depend on what it starts. Stops never wait.
+        // Starts wait for the current sequence, because they may depend on the children that it starts. Stops never
+        // wait.
         let starts = matches!(command, Command::Add { .. } | Command::Restart { .. });
         if starts && !matches!(self.phase, Phase::Idle) {
             return self.defer(Deferred { caller, command });
@@ -365,7 +366,8 @@ impl<P: Clone> Machine<P> {
         Ok(())
     }
 
-    /// Siblings of a `OneForOne` supervisor may start side by side; others depend on each other's order.
+    /// Starts a child concurrently with its siblings under `OneForOne`, and in a sequence otherwise, because order then
+    /// matters.
     fn start_by_command(&mut self, slot: Slot, origin: Origin) {
         match self.spec.strategy {
             Strategy::OneForOne => self.launch(slot, origin),
@@ -407,7 +409,7 @@ impl<P: Clone> Machine<P> {
         self.ids.get(id).copied().ok_or(CommandError::NotFound)
     }
 
-    /// Whether a child is down and nothing is about to start it.
+    /// Fails unless the child is down and no start is pending.
     fn down_by_choice(&self, slot: Slot) -> Result<(), CommandError> {
         match self.child(slot).state {
             State::Down(Rest::Ended | Rest::Held) => Ok(()),
@@ -430,7 +432,7 @@ impl<P: Clone> Machine<P> {
 }
 
 impl<P: Clone> Machine<P> {
-    /// Begins to stop a child that lives; a stop that has begun goes on as it is.
+    /// Starts stopping a live child. Does nothing if it is already stopping.
     pub(super) fn ask_to_stop(&mut self, slot: Slot) {
         let (incarnation, then) = match self.child(slot).state {
             State::Running { incarnation, .. } => (incarnation, Then::Wait),
@@ -464,7 +466,7 @@ impl<P: Clone> Machine<P> {
         });
     }
 
-    /// Stops a child by command: it stays down, and the caller hears when it is gone.
+    /// Stops a child by command, so that it stays down. Replies to the caller once it has exited.
     pub(super) fn terminate_live(&mut self, slot: Slot, caller: CallerId) {
         self.ask_to_stop(slot);
         if let State::Stopping(stopping) = &mut self.child_mut(slot).state {
@@ -500,7 +502,7 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// A child is gone after a stop. How it went does not matter: it was asked to go.
+    /// Completes the stop of a child. The exit is never treated as a failure, because it was requested.
     pub(super) fn finish_stop(&mut self, slot: Slot, exit: Exit) {
         let state = std::mem::replace(&mut self.child_mut(slot).state, State::Down(Rest::Waiting));
         let State::Stopping(stopping) = state else { return };

@@ -1,4 +1,4 @@
-//! Starts and exits of children, and what follows from them: a restart, a restart of the group, or the end.
+//! Handles the starts and exits of children, which may lead to a restart, a group restart or shutdown.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl<P: Clone> Machine<P> {
         });
     }
 
-    /// A start is over, one way or the other: the next one in the queue may begin.
+    /// Releases the slot of a finished start, successful or not, and starts queued children.
     pub(super) fn end_start(&mut self) {
         self.starting -= 1;
         while self.starting < self.spec.starts_max.max(1)
@@ -58,7 +58,7 @@ impl<P: Clone> Machine<P> {
                 }
                 self.advance();
             }
-            // It came up before the cancellation reached it, so it is stopped like any other child.
+            // The child started before the cancellation reached it, so stop it normally.
             Some(State::Stopping(stopping)) => self.push_stop(slot, incarnation, stopping.stage),
             Some(_) | None => {}
         }
@@ -89,7 +89,7 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// Decides what follows from the exit of a child that was not asked to stop.
+    /// Applies the restart policy to a child that exited without being asked to stop.
     pub(super) fn judge(&mut self, slot: Slot, exit: Exit) {
         match self.child(slot).spec.restart {
             Restart::Permanent => self.restart(slot, Cause::Exited(exit)),
@@ -101,7 +101,7 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// Restarts a child and its group, or gives up.
+    /// Restarts a child and its group, or escalates if that would exceed the restart intensity.
     pub(super) fn restart(&mut self, slot: Slot, cause: Cause) {
         let ChildSpec { id, kind, .. } = self.child(slot).spec.clone();
         if !self.restarts.admit(self.cx.now, self.spec.intensity) {
@@ -140,7 +140,7 @@ impl<P: Clone> Machine<P> {
             self.put_down(slot, Rest::Ended);
             self.advance();
         } else if self.is_to_be_stopped(slot) {
-            // Its group is being restarted: it needs no stop any more, and its exit is not counted again.
+            // Its group is already restarting, so it needs no stop and the exit does not count as another failure.
             if self.child(slot).spec.restart == Restart::Temporary {
                 self.tell_ended(slot, exit);
             }
@@ -172,7 +172,7 @@ impl<P: Clone> Machine<P> {
         self.advance();
     }
 
-    /// A child is down for good; that may be the end of the supervisor.
+    /// Marks a child as down for good, which may trigger an automatic shutdown.
     fn leave_down(&mut self, slot: Slot, rest: Rest) {
         let ChildSpec { id, significant, .. } = self.child(slot).spec.clone();
         self.put_down(slot, rest);
@@ -194,7 +194,7 @@ impl<P: Clone> Machine<P> {
         })
     }
 
-    /// Full jitter: uniform between zero and the bound of this attempt.
+    /// Returns a backoff with full jitter: uniformly random between zero and this attempt's limit.
     fn draw_delay(&mut self, attempt: u32) -> Duration {
         let backoff = self.spec.backoff;
         let doublings = attempt.saturating_sub(1).min(31);
@@ -203,7 +203,7 @@ impl<P: Clone> Machine<P> {
         if nanos == 0 {
             return Duration::ZERO;
         }
-        // One step may draw several times from the bits that it was given.
+        // Advance the seed, because one step may need several random numbers.
         let mut random = fastrand::Rng::with_seed(self.cx.random);
         self.cx.random = random.u64(..);
         Duration::from_nanos(random.u64(0..=nanos))
@@ -217,9 +217,9 @@ impl<P: Clone> Machine<P> {
         self.advance();
     }
 
-    /// Stops the group of a child, waits, and starts it again.
+    /// Stops a child's group, waits for `delay`, and starts the group again.
     pub(super) fn regroup(&mut self, slot: Slot, delay: Duration) {
-        // A retry or a paused restart starts at or behind this child, so this sequence does their work too.
+        // A pending retry or paused restart covers only this child or later ones, so this sequence supersedes it.
         self.retry = None;
         let mut sequence = Sequence::start(Goal::Regroup, VecDeque::new());
         sequence.delay = delay;
@@ -241,7 +241,7 @@ impl<P: Clone> Machine<P> {
         self.begin_sequence(sequence);
     }
 
-    /// Continues whatever is under way.
+    /// Continues the current phase.
     pub(super) fn advance(&mut self) {
         match self.phase {
             Phase::Sequence(_) => self.advance_sequence(),
@@ -251,17 +251,17 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// Whether a running child is among those that the sequence has yet to stop.
+    /// Whether the current sequence has yet to stop this child.
     pub(super) fn is_to_be_stopped(&self, slot: Slot) -> bool {
         matches!(&self.phase, Phase::Sequence(sequence) if sequence.stops.contains(&slot))
     }
 
-    /// Whether exits and retries must wait: a sequence is at work, and not just waiting for its delay.
+    /// Whether exits and retries must wait, because a sequence is active and not merely waiting for its delay.
     pub(super) fn is_occupied(&self) -> bool {
         matches!(&self.phase, Phase::Sequence(sequence) if sequence.pause.is_none())
     }
 
-    /// A child of the sequence did not start.
+    /// Handles a failed start within a sequence.
     pub(super) fn on_sequence_start_failed(&mut self, slot: Slot, error: String) {
         let Phase::Sequence(sequence) = &self.phase else {
             return;
@@ -281,7 +281,7 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// Does what had to wait for a sequence: first exits, in order; then the retry; then commands.
+    /// Handles the work that waited for a sequence: first exits in order, then the retry, then commands.
     pub(super) fn settle(&mut self) {
         while !self.is_occupied() && !self.is_ending() {
             if let Some((slot, exit)) = self.fallen.pop_front() {
@@ -302,7 +302,7 @@ impl<P: Clone> Machine<P> {
         }
     }
 
-    /// Stops all children, then ends. The first outcome stands.
+    /// Stops all children, then exits. If this is called again, the first outcome wins.
     pub(super) fn end(&mut self, outcome: Outcome) {
         if self.is_ending() {
             return;
@@ -377,7 +377,7 @@ impl<P: Clone> Machine<P> {
             {
                 return;
             }
-            // Up by now, or terminated by command while it waited.
+            // The child has started, or was terminated by command while it waited.
             if let Phase::Sequence(sequence) = &mut self.phase {
                 sequence.starts.pop_front();
             }
@@ -392,7 +392,7 @@ impl<P: Clone> Machine<P> {
         self.settle();
     }
 
-    /// Stops the youngest member that still lives; true when none does.
+    /// Stops the last child in the stop list that is still alive. Returns `true` if none is left.
     fn stop_youngest(&mut self) -> bool {
         loop {
             let (Phase::Sequence(Sequence { stops, .. }) | Phase::Ending(Ending { stops, .. })) =
@@ -432,7 +432,7 @@ impl<P: Clone> Machine<P> {
     fn retry_group(&mut self, slot: Slot, error: String) {
         let waits = |member: &Slot| self.rest(*member) == Some(Rest::Waiting);
         if let Some(first) = self.group_of(slot).into_iter().find(waits) {
-            // The child itself may have been terminated meanwhile; those behind it still want to live.
+            // The child itself may have been terminated meanwhile, but the later children must still be started.
             let culprit = if self.children.contains_key(&slot) {
                 slot
             } else {
@@ -448,7 +448,7 @@ impl<P: Clone> Machine<P> {
         self.remove(slot);
     }
 
-    /// Takes back an exit that waits for its judgement: something else has been decided about the child.
+    /// Removes and returns a child's pending exit, which a later decision has superseded.
     pub(super) fn forget_fall(&mut self, slot: Slot) -> Option<Exit> {
         let at = self.fallen.iter().position(|(fallen, _)| *fallen == slot)?;
         self.fallen.remove(at).map(|(_, exit)| exit)

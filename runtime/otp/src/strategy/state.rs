@@ -1,4 +1,4 @@
-//! What a machine knows of its children, and of what it is doing with them.
+//! The internal state of a supervisor and its children.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,21 +7,21 @@ use super::{CallerId, ChildStatus, Incarnation, TimerId};
 use crate::child_spec::ChildSpec;
 use crate::strategy::{Command, Outcome, Slot};
 
-/// A child with its spec, and what it is doing.
+/// A child's spec and current state.
 #[derive(Debug, Clone)]
 pub(super) struct Child<P> {
     pub(super) spec: ChildSpec,
     pub(super) payload: P,
     pub(super) state: State,
-    /// Restarts in a row; a life as long as the intensity's period ends the row.
+    /// The number of consecutive restarts. Reset by a run that lasts for the intensity's period.
     pub(super) attempts: u32,
 }
 
-/// What a child does.
+/// The lifecycle state of a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum State {
     Down(Rest),
-    /// Waits until fewer siblings are starting.
+    /// Waiting until fewer siblings are starting.
     Queued(Origin),
     Starting {
         incarnation: Incarnation,
@@ -31,36 +31,36 @@ pub(super) enum State {
         incarnation: Incarnation,
         since: Duration,
     },
-    /// Waits for its own restart, not for that of its group.
+    /// Waiting for an individual restart, as opposed to a group restart.
     Backoff {
         timer: TimerId,
     },
     Stopping(Stopping),
 }
 
-/// Why a child is down.
+/// The reason why a child is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rest {
-    /// Never started, or ended by itself. A restart of its group starts it.
+    /// It never started, or exited by itself. A group restart starts it.
     Ended,
-    /// Terminated by command, or its start by command failed. Only a command starts it.
+    /// It was terminated by command, or a start by command failed. Only a command starts it.
     Held,
-    /// The sequence or retry under way will start it.
+    /// The current sequence or retry will start it.
     Waiting,
-    /// It ended while the machine was busy with a sequence, which comes first.
+    /// It exited, and the exit is handled after the current sequence.
     Fallen,
 }
 
-/// Who wanted a start.
+/// The reason why a child is being started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     /// Init, or a group restart.
     Sequence,
-    /// A restart of this child alone.
+    /// A restart of only this child.
     Retry,
-    /// A command that brought the child.
+    /// An `Add` command.
     Added(CallerId),
-    /// A command for a child that was down.
+    /// A `Restart` command.
     Asked(CallerId),
 }
 
@@ -73,37 +73,37 @@ impl Origin {
     }
 }
 
-/// A stop under way.
+/// A stop in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Stopping {
     pub(super) incarnation: Incarnation,
     pub(super) stage: Stage,
     pub(super) timer: Option<TimerId>,
     pub(super) then: Then,
-    /// Who waits for the end of the child.
+    /// The callers that are waiting for the child to exit.
     pub(super) callers: Vec<CallerId>,
 }
 
-/// How far a stop has come.
+/// The stage of a stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Asked,
     Killed,
 }
 
-/// What becomes of a child after its stop.
+/// The fate of a child once it has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Then {
     /// It waits for the sequence that stopped it.
     Wait,
     /// It stays down.
     Hold,
-    /// It never came to life, and is forgotten.
+    /// It never finished starting, and is removed.
     Forget,
 }
 
 impl State {
-    /// The life under way, when there is one.
+    /// Returns the current incarnation, if the child is alive.
     pub(super) fn incarnation(&self) -> Option<Incarnation> {
         match self {
             Self::Down(_) | Self::Queued(_) | Self::Backoff { .. } => None,
@@ -123,29 +123,29 @@ impl State {
     }
 }
 
-/// What the supervisor as a whole does.
+/// The lifecycle phase of the supervisor.
 #[derive(Debug, Clone)]
 pub(super) enum Phase {
     New,
-    /// One thing after another: init, a group restart, or a start by command among dependent siblings.
+    /// An ordered operation: init, a group restart, or a start by command among dependent siblings.
     Sequence(Sequence),
     Idle,
     Ending(Ending),
     Ended,
 }
 
-/// Stops, then a pause, then starts.
+/// A series of stops, followed by a pause and a series of starts.
 #[derive(Debug, Clone)]
 pub(super) struct Sequence {
     pub(super) goal: Goal,
-    /// In start order; worked off from the end.
+    /// In start order, and processed in reverse.
     pub(super) stops: Vec<Slot>,
     pub(super) delay: Duration,
     pub(super) pause: Option<TimerId>,
     pub(super) starts: VecDeque<Slot>,
 }
 
-/// What the sequence is for.
+/// The purpose of a sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
     /// The first start of the static children.
@@ -168,15 +168,15 @@ impl Sequence {
     }
 }
 
-/// The end of the supervisor under way.
+/// A supervisor shutdown in progress.
 #[derive(Debug, Clone)]
 pub(super) struct Ending {
     pub(super) outcome: Outcome,
-    /// In start order; worked off from the end.
+    /// In start order, and processed in reverse.
     pub(super) stops: Vec<Slot>,
 }
 
-/// A command that waits.
+/// A command that is waiting for a sequence to finish.
 #[derive(Debug, Clone)]
 pub(super) struct Deferred<P> {
     pub(super) caller: CallerId,

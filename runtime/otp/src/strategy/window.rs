@@ -1,18 +1,19 @@
-//! What a machine remembers of the past: restarts within the intensity's period.
+//! The sliding window that enforces the restart intensity.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::child_spec::Intensity;
 
-/// The restarts of the last `period`.
+/// The times of the restarts within the last `period`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Restarts {
     times: VecDeque<Duration>,
 }
 
 impl Restarts {
-    /// Notes one more restart, and says whether it is within the bound. Both ends of the window count, as in OTP.
+    /// Records a restart and returns `true`, unless it would exceed the limit. As in OTP, the window includes both
+    /// ends.
     pub(super) fn admit(&mut self, now: Duration, intensity: Intensity) -> bool {
         while self
             .times

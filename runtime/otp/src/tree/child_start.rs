@@ -1,4 +1,4 @@
-//! How a supervisor starts a child, and what the child is given.
+//! Start functions, with which a supervisor spawns its children.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,18 +11,17 @@ use ractor::{Actor, ActorCell, ActorRef, SpawnErr};
 use super::{SupervisorArguments, SupervisorHandle};
 use crate::strategy::Incarnation;
 
-/// A start function: makes one life of a child, as often as it is asked.
+/// A function that starts a child. It is called again for each restart.
 ///
-/// It must link the child to [`StartContext::supervisor`], which [`StartContext::spawn`] does. It runs in a task of
-/// its own, so it may take its time (bounded by `start_within`) while siblings and commands go on. A panic in it is a
-/// failed start.
+/// It must link the child to [`StartContext::supervisor`], as [`StartContext::spawn`] does. It runs in its own task, so
+/// it may take up to `start_within` without blocking siblings or commands. A panic counts as a failed start.
 #[derive(Clone)]
 pub struct ChildStart(Arc<dyn Fn(StartContext) -> StartFuture + Send + Sync>);
 
 type StartFuture = BoxFuture<'static, Result<StartedChild, StartError>>;
 
 impl ChildStart {
-    /// Takes any start function.
+    /// Wraps an arbitrary start function.
     pub fn new<F, T>(start: F) -> Self
     where
         F: Fn(StartContext) -> T + Send + Sync + 'static,
@@ -31,7 +30,7 @@ impl ChildStart {
         Self(Arc::new(move |ctx| Box::pin(start(ctx))))
     }
 
-    /// Starts an actor from what the closure makes for each life.
+    /// Spawns the actor that `make` returns, calling `make` for each start.
     pub fn actor<A, F>(make: F) -> Self
     where
         A: Actor,
@@ -48,7 +47,7 @@ impl ChildStart {
         })
     }
 
-    /// Starts a supervisor; it has started when its static children have.
+    /// Starts a child supervisor, which counts as started once its static children have started.
     pub fn supervisor(arguments: SupervisorArguments) -> Self {
         Self::new(move |ctx| {
             let arguments = arguments.clone();
@@ -70,12 +69,11 @@ impl fmt::Debug for ChildStart {
     }
 }
 
-/// What a start function is given.
+/// The argument of a start function.
 #[derive(Debug, Clone)]
 pub struct StartContext {
     /// The parent to link to.
     pub supervisor: ActorCell,
-    /// Which life this is.
     pub incarnation: Incarnation,
 }
 
@@ -95,7 +93,7 @@ impl StartContext {
     }
 }
 
-/// A child that runs.
+/// A running child.
 #[derive(Debug)]
 pub struct StartedChild {
     pub(super) cell: ActorCell,
@@ -103,7 +101,7 @@ pub struct StartedChild {
 }
 
 impl StartedChild {
-    /// Takes what `spawn_linked` gives.
+    /// Wraps the result of `spawn_linked`.
     pub fn new(cell: ActorCell, task: JoinHandle<()>) -> Self {
         Self { cell, task }
     }
@@ -112,16 +110,16 @@ impl StartedChild {
 /// Why a child did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The actor refused in `pre_start`.
+    /// The actor failed in `pre_start`.
     #[error("{0}")]
     Spawn(#[from] SpawnErr),
-    /// The start function refused before there was an actor.
+    /// The start function failed before spawning an actor.
     #[error(transparent)]
     Refused(Box<dyn std::error::Error + Send + Sync>),
     /// The start function panicked.
     #[error("the start function panicked: {0}")]
     Panicked(String),
-    /// It took longer than `start_within`.
+    /// The start took longer than `start_within`.
     #[error("it took longer than {0:?}")]
     TimedOut(Duration),
 }

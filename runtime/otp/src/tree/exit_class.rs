@@ -1,4 +1,4 @@
-//! Reads a supervision event of ractor as an [`Exit`].
+//! Classifies ractor's supervision events as an [`Exit`].
 
 use ractor::ActorProcessingErr;
 
@@ -7,13 +7,13 @@ use crate::strategy::{CrashKind, Escalation, Exit};
 /// The reason with which a supervisor stops its children.
 pub(super) const SHUTDOWN: &str = "shutdown";
 
-/// ractor reports kills as terminations with one of these reasons; only the words tell them from normal exits.
+/// ractor reports a kill as a termination with one of these reasons. Only the text distinguishes it from a normal exit.
 const KILLED: [&str; 2] = ["killed", "actor_task_cancelled"];
 
-/// An actor ended without an error.
+/// Classifies the exit of an actor that terminated without an error.
 pub(super) fn of_termination(reason: Option<&str>) -> Exit {
     match reason {
-        // A drained actor has worked off its queue and stopped: its work is done.
+        // A drained actor stopped after emptying its queue, which is a normal exit.
         None | Some("normal" | "Drained") => Exit::Normal,
         Some(SHUTDOWN) => Exit::Shutdown,
         Some(reason) if reason.starts_with("shutdown:") => Exit::Shutdown,
@@ -25,7 +25,7 @@ pub(super) fn of_termination(reason: Option<&str>) -> Exit {
     }
 }
 
-/// An actor returned an error or panicked.
+/// Classifies the exit of an actor that returned an error or panicked.
 pub(super) fn of_failure(error: &ActorProcessingErr) -> Exit {
     let message = error.to_string();
     let kind = if error.downcast_ref::<Escalation>().is_some() {
@@ -38,8 +38,9 @@ pub(super) fn of_failure(error: &ActorProcessingErr) -> Exit {
     Exit::Failed { kind, message }
 }
 
-/// ractor turns a panic into an error that is nothing but its text, whose debug form is that text in quotes. The
-/// errors of our actors are typed, and look different. The answer only labels a report; restarts do not hang on it.
+/// Guesses whether an error came from a panic. ractor turns a panic into a plain string error, whose `Debug` form is
+/// the quoted message, whereas anthill's actors return typed errors. The result only labels reports and does not affect
+/// restarts.
 fn is_panic(error: &ActorProcessingErr, message: &str) -> bool {
     error.source().is_none() && format!("{error:?}") == format!("{message:?}")
 }

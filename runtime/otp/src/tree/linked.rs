@@ -1,4 +1,4 @@
-//! Tasks that belong to a supervisor, and where they leave their results.
+//! Tasks owned by a supervisor, and the inbox that receives their results.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +11,7 @@ use super::{StartError, SupervisorMessage};
 use crate::mailbox::Mail;
 use crate::strategy::{Incarnation, Slot, TimerId};
 
-/// A task that ends with its owner.
+/// A task that is aborted when dropped.
 #[derive(Debug)]
 pub(super) struct LinkedTask(JoinHandle<()>);
 
@@ -27,7 +27,7 @@ impl Drop for LinkedTask {
     }
 }
 
-/// A result of a linked task.
+/// An event reported by a linked task.
 #[derive(Debug)]
 pub(super) enum Arrival {
     Started {
@@ -53,11 +53,11 @@ pub(super) enum Arrival {
     },
 }
 
-/// Results of linked tasks, on their way to the machine.
+/// A queue of events from linked tasks to the state machine.
 ///
-/// They do not travel in ractor's queue, because a supervisor also needs them in `pre_start` and `post_stop`, when
-/// ractor does not poll that queue; the queue only carries the wake-up. The length is bounded by the linked tasks,
-/// which are bounded by `children_max`.
+/// They bypass ractor's queue, which carries only the wake-up, because a supervisor also needs them in `pre_start` and
+/// `post_stop`, when ractor does not poll that queue. The length is limited by the number of linked tasks, and thus by
+/// `children_max`.
 #[derive(Debug)]
 pub(super) struct Inbox {
     arrivals: Mutex<VecDeque<Arrival>>,
@@ -80,7 +80,7 @@ impl Inbox {
             .unwrap_or_else(PoisonError::into_inner)
             .push_back(arrival);
         self.arrived.notify_one();
-        // A supervisor that is gone needs no wake-up.
+        // A stopped supervisor needs no wake-up.
         let _ = self.owner.send_message(Mail::own(SupervisorMessage::Woken));
     }
 
@@ -91,7 +91,7 @@ impl Inbox {
             .pop_front()
     }
 
-    /// Waits for arrivals outside of the message loop.
+    /// Waits for an event. For use outside the actor's message loop.
     pub(super) async fn arrived(&self) {
         self.arrived.notified().await;
     }

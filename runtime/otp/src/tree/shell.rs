@@ -1,4 +1,4 @@
-//! The shell around a [`Machine`]: performs its outputs in linked tasks, and feeds it what comes back.
+//! The shell around a [`Machine`]: it performs the machine's actions in linked tasks, and feeds the results back.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -21,29 +21,30 @@ use crate::strategy::{
     SupervisorEvent, TimerId,
 };
 
-/// How many exits of unknown actors are kept while a start is under way: one of them may be its child.
+/// Maximum number of exits of unknown actors that are buffered while a start is in progress. One of them may be the
+/// starting child.
 const STRAYS_MAX: usize = 256;
 
-/// One life of a child, as long as its task or its start is there.
+/// One incarnation of a child, from its start until its task has finished.
 struct Run {
     id: ChildId,
-    /// Known when the start has completed.
+    /// Set once the start has completed.
     cell: Option<ActorCell>,
-    /// Dropping it, or sending, cancels a start under way.
+    /// Cancels a start in progress when it is dropped or used.
     cancel: Option<oneshot::Sender<()>>,
-    /// What ractor told about the end.
+    /// The exit that ractor reported.
     exit: Option<Exit>,
     end: End,
     _task: LinkedTask,
 }
 
-/// What is known about the end of a run.
+/// The termination status of a child's incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Ahead,
-    /// It was killed: should it come up yet, it is killed again.
+    /// A kill was requested. If the child still finishes starting, it is killed again.
     Doomed,
-    /// Its task is gone, but ractor has not told how; the event must be in the queue before the next wake-up.
+    /// Its task has finished, but ractor has not reported the exit. That event must be queued before the next wake-up.
     Unexplained,
 }
 
@@ -58,12 +59,12 @@ pub(super) struct Shell {
     events: Option<EventSink>,
     runs: HashMap<Life, Run>,
     lives: HashMap<ActorId, Life>,
-    /// Exits that were told before the start of their child came through the inbox.
+    /// Exits that were reported before their child's start event arrived through the inbox.
     strays: HashMap<ActorId, Exit>,
     timers: HashMap<TimerId, LinkedTask>,
     callers: HashMap<CallerId, RpcReplyPort<Result<(), CommandError>>>,
     last_caller: u64,
-    /// Ends that came during init, when ractor cannot yet tell how.
+    /// Exits during init, when ractor cannot report their reason yet.
     early: Vec<Arrival>,
     outcome: Option<Outcome>,
 }
@@ -100,7 +101,8 @@ impl Shell {
         self.outcome.take()
     }
 
-    /// Starts the static children; an outcome means that it has come to nothing and all are stopped again.
+    /// Starts the static children. Returns an outcome if init did not complete, in which case all of them have been
+    /// stopped again.
     pub(super) async fn init(&mut self) -> Option<Outcome> {
         self.feed(Input::Begin);
         while self.machine.is_starting() || (self.machine.is_ending() && !self.machine.is_ended()) {
@@ -155,7 +157,7 @@ impl Shell {
         }
     }
 
-    /// ractor tells how an actor ended. Actors that are no children of ours are ignored.
+    /// Records an exit that ractor reported. Ignores actors that are not children of this supervisor.
     pub(super) fn on_exit_told(&mut self, actor: ActorId, exit: Exit) {
         if let Some(life) = self.lives.get(&actor) {
             if let Some(run) = self.runs.get_mut(life) {
@@ -169,7 +171,7 @@ impl Shell {
         }
     }
 
-    /// Feeds the machine with what a linked task has brought; gives it back when it must come again.
+    /// Passes a linked task's event to the machine. Returns the event if it must be queued again.
     fn on_arrival(&mut self, arrival: Arrival) -> Option<Arrival> {
         match arrival {
             Arrival::Started {
@@ -212,7 +214,7 @@ impl Shell {
             return;
         };
         if run.end == End::Doomed {
-            // A start in blocking code could not be cancelled, and its child came up after all.
+            // A start in blocking code could not be cancelled, and the child started anyway.
             cell.kill();
         }
         self.lives.insert(cell.get_id(), (slot, incarnation));
@@ -231,9 +233,9 @@ impl Shell {
         let run = self.runs.get_mut(&(slot, incarnation))?;
         let exit = match (run.exit.take(), run.end) {
             (Some(exit), _) => exit,
-            // ractor no longer tells, and the machine need not know: all children are being stopped.
+            // During shutdown ractor no longer reports exits, and the reason is irrelevant.
             (None, _) if self.machine.is_ending() => Exit::Shutdown,
-            // Twice without a word: it had cut its link.
+            // Still no report on the second try, so the child must have unlinked itself.
             (None, End::Unexplained) => Exit::Killed,
             (None, End::Ahead | End::Doomed) => {
                 run.end = End::Unexplained;
@@ -334,7 +336,8 @@ impl Shell {
                         incarnation,
                         cell: started.cell,
                     });
-                    // ractor catches panics, so an error can only say that the runtime shuts down: gone, too.
+                    // ractor catches panics, so an error means that the runtime is shutting down. The child is gone
+                    // either way.
                     let _ = started.task.await;
                     inbox.deposit(Arrival::Gone { slot, incarnation });
                 }
@@ -382,7 +385,7 @@ impl Shell {
         }
     }
 
-    /// The machine scrambles what it is given, so a counter is enough here.
+    /// Returns the next random value. A counter suffices, because the machine uses it as a generator's seed.
     fn draw(&mut self) -> u64 {
         self.seed = self.seed.wrapping_add(0xD134_2543_DE82_EF95);
         self.seed
@@ -409,7 +412,7 @@ impl Run {
 
     fn cancel_start(&mut self) {
         if let Some(cancel) = self.cancel.take() {
-            // The start may have completed in this moment; then it is stopped when that comes through the inbox.
+            // If the start has just completed, the child is stopped when that event arrives through the inbox.
             let _ = cancel.send(());
         }
     }
@@ -435,7 +438,7 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
         .to_owned()
 }
 
-/// Keeps how an unknown actor has ended, where there is room.
+/// Buffers the exit of an unknown actor, unless the buffer is full.
 fn keep_stray(strays: &mut HashMap<ActorId, Exit>, actor: ActorId, exit: Exit) {
     if strays.len() < STRAYS_MAX {
         strays.insert(actor, exit);

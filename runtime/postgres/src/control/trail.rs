@@ -1,7 +1,7 @@
 //! The [audit log](anthill_store::control::trail) in `PostgreSQL`.
 //!
-//! A writer reads the ends of the chains, computes its change, and stores it if the log's revision is still the same. Otherwise
-//! another node has written, and it starts again.
+//! A writer reads the ends of the hash chains, computes its change, and stores it if the log's revision is unchanged.
+//! Otherwise another node has written, and the writer retries.
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
@@ -14,13 +14,13 @@ use tracing::warn;
 use super::{LogChange, Outcome, PgControl, RowChange, text};
 use crate::columns::{bigint, column};
 
-/// Entries that are read, removed or imported at once.
+/// Number of entries that are read, removed or imported at once.
 pub(super) const PAGE_ROWS: u32 = 1000;
 
 /// The columns that [`stored`] reads.
 const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, hash, link";
 
-/// The state of the log in one snapshot.
+/// The state of the audit log, read in one statement.
 pub(super) struct Snapshot {
     pub(super) revision: i64,
     /// The highest number among the stored entries.
@@ -39,7 +39,7 @@ impl Snapshot {
 }
 
 impl PgControl {
-    /// Reads the root with one chain, or with all.
+    /// Reads the root and the end of one chain, or of all chains if `chain` is `None`.
     pub(super) async fn snapshot(&self, chain: Option<&str>) -> Result<Snapshot, StoreError> {
         let sql = "SELECT revision, (SELECT coalesce(max(number), 0) FROM anthill.audit), name, state, seal
                    FROM anthill.audit_revision LEFT JOIN anthill.audit_chains ON $1 IS NULL OR name IN ($1, $2)";
@@ -69,7 +69,7 @@ impl PgControl {
         })
     }
 
-    /// Adds an entry, together with a change if there is one. Returns whether they were stored.
+    /// Appends an entry, atomically with a row change if there is one. Returns whether they were stored.
     pub(super) async fn append(
         &self,
         entry: &AuditEntry,
@@ -117,7 +117,8 @@ impl PgControl {
         Ok(rows.iter().map(|row| stored(row).listed()).collect())
     }
 
-    /// Verifies the entries that existed when it started. It holds no snapshot, so it starts again if retention interferes.
+    /// Verifies the entries that exist at the start of the call. It holds no database snapshot, so it restarts if
+    /// retention removes entries meanwhile.
     pub(super) async fn verify(&self) -> Result<TrailReport, StoreError> {
         loop {
             let log = self.snapshot(None).await?;
@@ -147,7 +148,8 @@ impl PgControl {
         }
     }
 
-    /// Removes the entries that precede the first one at or after `before`, and older findings.
+    /// Removes the entries that precede the first one at or after `before`, and the verification findings that are
+    /// older than `before`.
     pub(super) async fn expire(&self, before: Timestamp) -> Result<(), StoreError> {
         let sql =
             "SELECT coalesce(min(number) FILTER (WHERE at >= $1) - 1, max(number), 0) FROM anthill.audit";

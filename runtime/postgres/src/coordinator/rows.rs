@@ -37,7 +37,7 @@ pub(super) fn needs(row: &Row) -> Result<Resources, StoreError> {
         .collect()
 }
 
-/// Reads a row of `anthill.jobs`. A row of `NULL`s means that the asking node has departed.
+/// Reads a row of `anthill.jobs`. A row of `NULL`s means that the calling node has departed.
 pub(super) fn assignment(row: &Row) -> Result<Assignment, StoreError> {
     let job_id = row
         .get::<_, Option<&[u8]>>("job_id")
@@ -78,7 +78,7 @@ pub(super) fn polled(rows: &[Row]) -> Result<Polled, StoreError> {
                 let space = ControlSpace::ALL
                     .into_iter()
                     .find(|space| space.as_str().as_bytes() == key);
-                // A newer program may watch more spaces, and waits for this node to confirm their versions too.
+                // A newer anthill version may watch more spaces, and waits for this node to confirm their versions too.
                 polled
                     .versions
                     .insert(space.unwrap_or(ControlSpace::Settings), version);

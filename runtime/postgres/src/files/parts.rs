@@ -1,4 +1,4 @@
-//! The content of a file as compressed parts, of which one is in memory at a time.
+//! Stores a file's content as compressed parts, with only one in memory at a time.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write as _};
@@ -18,7 +18,7 @@ const PURGE: &str = "
         SELECT file, number FROM anthill.files JOIN anthill.file_parts ON file = id WHERE state = 'removed' LIMIT 16
     )";
 
-/// Adds the parts of a draft.
+/// Stores the content of a draft as parts.
 pub(super) async fn write(
     database: &Database,
     id: &[u8],
@@ -46,7 +46,7 @@ pub(super) async fn write(
     Ok(())
 }
 
-/// Writes the content to a file. A part that is missing or cannot be decompressed is [`StoreError::Invalid`].
+/// Downloads the content into `file`. A part that is missing or cannot be decompressed is [`StoreError::Invalid`].
 pub(super) async fn read(database: &Database, id: &[u8], mut file: File) -> Result<File, StoreError> {
     for number in 0..i32::MAX {
         let sql = "SELECT body FROM anthill.file_parts WHERE (file, number) = ($1, $2)";

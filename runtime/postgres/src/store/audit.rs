@@ -1,6 +1,6 @@
-//! The audit: walks each chain from its first frame, and reads every blob that it references.
+//! The audit: walks each journal's hash chain from its first frame, and reads every blob that it references.
 //!
-//! The last projected frame is the witness against a truncated journal.
+//! A truncated journal is detected by comparing its end with the last projected frame.
 
 use std::collections::HashSet;
 
@@ -15,10 +15,10 @@ use super::{blobs, frames};
 use crate::Database;
 use crate::columns::{self, key};
 
-/// Number of sound blobs that are remembered, so that shared ones are read once.
+/// Maximum number of verified blobs that are remembered, so that shared ones are read once.
 const SOUND_MAX: usize = 1_000_000;
 
-/// Verifies one job or all.
+/// Verifies one job, or all jobs if `job_id` is `None`.
 pub(super) async fn verify(db: &Database, job_id: Option<JobId>) -> Result<AuditReport, StoreError> {
     let mut audit = Audit {
         db,
@@ -57,21 +57,22 @@ impl Audit<'_> {
             }
             Err(WalkError::Store(error)) => return Err(error),
         };
-        // A job that was removed meanwhile has no flaw.
+        // Do not report a job that was removed during the walk.
         if self.witness(job_id).await?.is_some() {
             self.report.flaws.push(AuditFlaw { job_id, seq, detail });
         }
         Ok(())
     }
 
-    /// Returns the last projected frame of a job, with an epoch that no takeover during the walk exceeds.
+    /// Returns the head at a job's last projected frame. Its epoch is the maximum, so that a takeover during the walk
+    /// cannot exceed it.
     async fn witness(&self, job_id: JobId) -> Result<Option<JournalHead>, StoreError> {
         let sql = "SELECT $2, seq, head FROM anthill.journals WHERE job_id = $1";
         let rows = self.db.query(sql, &[&key(&job_id), &i64::MAX]).await?;
         rows.first().map(columns::head).transpose()
     }
 
-    /// Checks a journal and its snapshot, and keeps the number of the current frame in `at`.
+    /// Checks a journal and its snapshot, and tracks the number of the current frame in `at`.
     async fn walk(&mut self, job_id: JobId, witness: &JournalHead, at: &mut u64) -> Result<(), WalkError> {
         loop {
             let rows = frames::rows(self.db, job_id, *at + 1, frames::PAGE).await;
@@ -108,7 +109,7 @@ impl Audit<'_> {
         self.report.frames += 1;
         self.report.events += frame.events.len() as u64;
         for last in frame.events.iter().flat_map(JobEvent::chains) {
-            // A link counts as sound only with all its predecessors.
+            // A link counts as verified only together with all its predecessors.
             let mut read = Vec::new();
             let mut link = Some(*last);
             while let Some(digest) = link.filter(|digest| !self.sound.contains(digest)) {

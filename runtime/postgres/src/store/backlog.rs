@@ -1,4 +1,4 @@
-//! The frames on their way from the writer to the projector.
+//! The buffer that passes durable frames from the writer to the projector.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,16 +9,17 @@ use anthill_contracts::id::JobId;
 use anthill_store::tail::Appended;
 use tokio::sync::Notify;
 
-/// How long appends gather while no reader needs them.
+/// The time for which appends accumulate before they are projected, unless a reader needs them.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Maximum memory of the frames that wait. Further ones are read from the database.
+/// Maximum memory of the buffered frames. The projector reads further ones from the database.
 const BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Consecutive frames, with the hash that precedes them.
 pub(super) type Fresh = (Digest, Vec<Appended>);
 
-/// The jobs that this process has appended to since they were projected, with their new frames as far as there is room.
+/// The jobs that this process has appended to since their last projection, with as many of their new frames as fit in
+/// memory.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     jobs: Mutex<Pending>,
@@ -44,7 +45,7 @@ impl Backlog {
         self.added.notify_one();
     }
 
-    /// Adds jobs whose projection has failed.
+    /// Re-adds jobs whose projection has failed.
     pub(super) fn add_again(&self, jobs: &[JobId]) {
         let mut pending = self.lock();
         for job_id in jobs {
@@ -64,7 +65,7 @@ impl Backlog {
         runs
     }
 
-    /// Waits until a job was added, and then until more have gathered.
+    /// Waits until a job is added, and then for `LINGER`, so that more can accumulate.
     pub(super) async fn linger(&self) {
         self.added.notified().await;
         tokio::time::sleep(LINGER).await;

@@ -1,7 +1,8 @@
-//! Frames of several jobs that are appended in one statement.
+//! Appends the frames of several jobs in one statement.
 //!
-//! The statement is safe to repeat: the frames of a job are written only directly after their predecessor. So after an unknown commit
-//! the same statement is sent again, and the stored hash decides whether a job that it then refuses was written before.
+//! The statement is safe to retry, because a job's frames are written only directly after their predecessor. So after a
+//! commit with an unknown result the same statement is sent again. If it then rejects a job, the stored hash shows
+//! whether the first attempt wrote the frames.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,18 +28,19 @@ pub(super) struct Prepared {
     pub(super) body: Vec<u8>,
     pub(super) events: Arc<[JobEvent]>,
     pub(super) blobs: Vec<Packed>,
-    /// Blobs of other jobs without which it must not be written.
+    /// Blobs of other jobs that must exist for this frame to be written.
     pub(super) needed: Vec<Digest>,
 }
 
 impl Prepared {
-    /// Returns the bytes that it adds to a statement.
+    /// Returns the bytes that the frame adds to a statement.
     pub(super) fn bytes(&self) -> usize {
         let blobs = self.blobs.iter().map(|blob| ROW_BYTES + blob.body().len());
         ROW_BYTES + self.body.len() + blobs.sum::<usize>()
     }
 
-    /// Returns the bytes that count for its job. The blobs of a first frame are the bundle, which many jobs share.
+    /// Returns the bytes that count toward the job's size. The blobs of a first frame are the bundle, which many jobs
+    /// share, so they count only if the frame includes a workspace.
     fn size(&self) -> usize {
         match self.header.seq {
             1 if !self.events.iter().any(JobEvent::brings_workspace) => ROW_BYTES + self.body.len(),
@@ -50,11 +52,9 @@ impl Prepared {
 /// Consecutive frames of one job, which are written together or not at all.
 #[derive(Debug)]
 pub(super) struct Run {
-    /// The head that they follow, with the epoch that the job must have.
+    /// The head before the frames, with the epoch that the job must have.
     pub(super) before: JournalHead,
-    /// The head after them.
     pub(super) after: JournalHead,
-    /// The frames with their hashes.
     pub(super) frames: Vec<(Prepared, Digest)>,
 }
 
@@ -67,7 +67,7 @@ impl Run {
         }
     }
 
-    /// Chains the next frame.
+    /// Appends a frame, and extends the hash chain.
     pub(super) fn push(&mut self, frame: Prepared) {
         let hash = chain(self.after.head, &frame.header, &frame.body);
         self.after.advance(&frame.header, hash);
@@ -75,7 +75,7 @@ impl Run {
     }
 }
 
-/// A link of a chain, and its predecessor.
+/// A link of a blob chain, and the digest of its predecessor.
 type PackedLink<'a> = (&'a Packed, Option<Digest>);
 
 /// The parameters of `anthill.append` that describe frames.
@@ -85,10 +85,10 @@ struct Columns<'a> {
     numbers: [Vec<i64>; 4],
     hashes: Vec<&'a [u8]>,
     bodies: Vec<&'a [u8]>,
-    /// Whether the blob must exist already, by job and digest.
+    /// The blob references by job and digest, each with whether the blob must already exist.
     references: BTreeMap<(&'a [u8], Digest), bool>,
     blobs: BTreeMap<Digest, &'a Packed>,
-    /// The links of chains, by digest and job.
+    /// The links of blob chains, by digest and job.
     links: BTreeMap<(Digest, &'a [u8]), PackedLink<'a>>,
     memos: (Vec<&'a [u8]>, Vec<i64>, Vec<String>),
 }

@@ -1,4 +1,4 @@
-//! Blobs in their stored form, and the space that removed jobs release.
+//! Blob compression and reads, and garbage collection after jobs are removed.
 
 use std::sync::Arc;
 
@@ -52,7 +52,8 @@ pub(super) async fn read(db: &Database, digest: Digest) -> Result<Blob, StoreErr
     compute(bytes, move || restore(digest, body, packing, bytes)).await
 }
 
-/// Deletes the released blobs that no job references. The spending of removed jobs is kept as one sum per tenant and hour, from `month` on.
+/// Deletes the released blobs that no job references. The spending of removed jobs since `month` is retained as one sum
+/// per tenant and hour.
 pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<Freed, StoreError> {
     let sql = "WITH gone AS (
                    DELETE FROM anthill.spending s
@@ -100,7 +101,7 @@ pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<Freed, S
     })
 }
 
-/// Runs work on this many bytes, off the runtime's threads if they are many.
+/// Runs `work` inline, or on the blocking pool if `bytes` is large.
 async fn compute<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,

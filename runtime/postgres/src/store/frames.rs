@@ -1,4 +1,4 @@
-//! Reads of frames, each checked against the one before it, and snapshots.
+//! Reads frames, checking each against its predecessor, and reads and writes snapshots.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
@@ -16,13 +16,13 @@ use crate::columns::{bigint, hash, key, number, only};
 /// Maximum number of frames in one query.
 pub(super) const PAGE: usize = 512;
 
-/// A head that accepts any epoch and any end.
+/// A head that accepts any epoch and any journal length.
 const OPEN: JournalHead = JournalHead {
     epoch: u64::MAX,
     ..JournalHead::EMPTY
 };
 
-/// Reads up to `frames_max` frames from a number on.
+/// Reads up to `frames_max` frames, starting at number `from`.
 pub(super) async fn read(
     db: &Database,
     job_id: JobId,
@@ -43,7 +43,7 @@ pub(super) async fn read(
     Ok(frames)
 }
 
-/// Returns the rows of up to `count` frames from a number on, after the row of their predecessor.
+/// Returns the rows of up to `count` frames starting at number `from`, preceded by the row of their predecessor.
 pub(super) async fn rows(
     db: &Database,
     job_id: JobId,
@@ -63,7 +63,7 @@ pub(super) async fn rows(
     .await
 }
 
-/// Checks the result of [`rows`], and adds the frames before the first flaw to `frames`.
+/// Checks the result of [`rows`], and adds each frame to `frames` until one is invalid.
 pub(super) fn decode(
     job_id: JobId,
     from: u64,

@@ -1,4 +1,4 @@
-//! The ends of journals: leases, and the memory of what the database has acknowledged to this process.
+//! Journal heads: leases, and a cache of the heads that the database has acknowledged to this process.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,10 +13,10 @@ use tracing::error;
 use crate::Database;
 use crate::columns::{self, fixed, key, only};
 
-/// Heads in each of the two generations. An older one is read from the database again.
+/// Maximum number of heads in each of the cache's two generations. An evicted head is read from the database again.
 const GENERATION_MAX: usize = 14 * 1024;
 
-/// Numbers the lease requests of this process.
+/// A counter that makes each lease request of this process unique.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
 /// The latest known head of recently written journals.
@@ -28,7 +28,7 @@ impl Heads {
         self.lock().iter().find_map(|heads| heads.get(&job_id)).copied()
     }
 
-    /// Remembers a head, unless a later one is known.
+    /// Caches a head, unless a later one is known.
     pub(super) fn note(&self, job_id: JobId, head: JournalHead) {
         let [new, old] = &mut *self.lock();
         if new.len() >= GENERATION_MAX {
@@ -46,7 +46,6 @@ impl Heads {
         }
     }
 
-    /// Takes the lease of a job.
     pub(super) async fn take_lease(
         &self,
         db: &Database,
@@ -82,7 +81,7 @@ impl Heads {
         })
     }
 
-    /// Reads a head from the database and remembers it. Fails if it is behind the remembered one.
+    /// Reads a head from the database and caches it. Fails if it is behind the cached one.
     pub(super) async fn refresh(&self, db: &Database, job_id: JobId) -> Result<JournalHead, StoreError> {
         let known = self.get(job_id);
         let head = load(db, job_id).await?;
@@ -105,7 +104,8 @@ pub(super) async fn load(db: &Database, job_id: JobId) -> Result<JournalHead, St
     rows.first().map_or(Ok(JournalHead::EMPTY), columns::head)
 }
 
-/// Fails if a journal no longer has the frames that it had. A job that continued from the shorter journal would repeat its effects.
+/// Fails if a journal has lost acknowledged frames. A job that continued from the shorter journal would repeat its
+/// effects.
 fn check_kept(job_id: JobId, known: Option<JournalHead>, found: JournalHead) -> Result<(), StoreError> {
     let known = known.unwrap_or(JournalHead::EMPTY);
     if found.last_seq > known.last_seq || found.head == known.head {

@@ -18,8 +18,8 @@ use crate::columns::{bigint, key};
 const NO_AUTHOR: i64 = 0;
 
 impl PgStore {
-    /// Copies the frames of a journal that the database lacks, with their blobs, and returns the head of the original. Fails if the
-    /// database has another journal under this id. The job gets no owner and no wake time.
+    /// Copies the frames of a journal that the database lacks, with their blobs, and returns the head of the original.
+    /// Fails if the database has a different journal under this id. The job gets no owner and no wake time.
     pub async fn import(&self, source: &SqliteStore, job_id: JobId) -> Result<JournalHead, StoreError> {
         let mut stored = heads::load(&self.db, job_id).await?;
         let original = loop {

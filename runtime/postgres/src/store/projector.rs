@@ -1,8 +1,8 @@
 //! The projector: folds new frames into the read models.
 //!
-//! It projects this process's appends a second after they were made, and any job at once when a reader finds it in
-//! `anthill.unprojected`. So a read sees every acknowledged frame, also of a node that has died. Projectors of several nodes may
-//! work on the same job: the database accepts only changes that move its cursor forward.
+//! It projects this process's appends after a second, and any job immediately when a reader finds it in
+//! `anthill.unprojected`. So a read sees every acknowledged frame, even from a node that has died. Projectors of
+//! several nodes may work on the same job, because the database accepts only changes that move its cursor forward.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::take;
@@ -33,10 +33,11 @@ const FRAMES_MAX: u64 = 4096;
 /// Bytes of rows after which a statement is sent.
 const STATEMENT_BYTES: usize = 4 * 1024 * 1024;
 
-/// Number of journals that are read at once.
+/// Number of journals that are read concurrently.
 const READS_MAX: usize = 2;
 
-/// Limits of the cached folds: their idle time, and the sum of their tasks, where each job counts as [`JOB_WEIGHT`] more.
+/// Limits of the fold cache: the idle time of a fold, and the total weight. A fold weighs its task count plus
+/// [`JOB_WEIGHT`].
 const IDLE_MAX: Duration = Duration::from_mins(2);
 const WEIGHT_MAX: usize = 200_000;
 const JOB_WEIGHT: usize = 16;
@@ -50,9 +51,9 @@ pub(super) struct Request {
     pub(super) reply: oneshot::Sender<Result<Failures, StoreError>>,
 }
 
-/// The task that projects.
+/// The background task that updates the read models.
 pub(super) struct Projector {
-    /// A prompt handle: each reader decides how long it waits for the database.
+    /// A prompt handle, so that each reader decides how long it waits for the database.
     db: Database,
     clock: Arc<dyn Clock>,
     backlog: Arc<Backlog>,
@@ -127,7 +128,8 @@ impl Projector {
         Ok(failures)
     }
 
-    /// Returns the jobs that have more frames than fit a statement, and those whose folds the database has rejected.
+    /// Projects one chunk of jobs. Returns the jobs that have more frames than fit in a statement, and the jobs whose
+    /// folds the database rejected.
     async fn project_some(
         &mut self,
         jobs: &[JobId],
@@ -180,9 +182,9 @@ impl Projector {
         Ok((unfinished, misfits))
     }
 
-    /// Reads how far the jobs are projected and written. Removed jobs are left out.
+    /// Reads each job's projection cursor and last frame number. Removed jobs are omitted.
     async fn plan(&mut self, jobs: &[JobId]) -> Result<Vec<Step>, StoreError> {
-        // Before the query, so that a frame that it does not see stays in the backlog.
+        // Take the frames before the query, so that any frame that the query does not see stays in the backlog.
         let mut fresh: HashMap<_, _> = jobs
             .iter()
             .map(|job_id| (*job_id, self.backlog.take(*job_id)))
@@ -212,7 +214,8 @@ impl Projector {
         Ok(steps)
     }
 
-    /// Drops idle and surplus folds, at most once a second. The first one is kept at any size.
+    /// Evicts idle folds and folds beyond the weight limit, at most once a second. The first one is retained at any
+    /// size.
     fn trim(&mut self) {
         let now = self.clock.mono();
         if now.saturating_sub(self.trimmed_at) < Duration::from_secs(1) {
@@ -246,7 +249,7 @@ struct Step {
 }
 
 impl Step {
-    /// Folds the frames after the cursor: from memory where they are there, otherwise from the database.
+    /// Folds the frames after the cursor, from memory if they are buffered and otherwise from the database.
     async fn advance(&mut self, db: &Database) -> Result<(), StoreError> {
         if self.last <= self.cursor {
             return Ok(());

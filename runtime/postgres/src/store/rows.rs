@@ -26,7 +26,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Adds a job whose rows are current, to clear its mark.
+    /// Adds a job whose rows are already current, to clear its unprojected mark.
     pub(super) fn add_current(&mut self, job_id: JobId) {
         self.add(job_id, 0, &JobFold::new(job_id), &Delta::default());
     }
@@ -124,7 +124,7 @@ impl Changes {
         self.contents.push(content);
     }
 
-    /// Stores the changes, and returns the jobs whose folds do not fit the database.
+    /// Stores the changes, and returns the jobs whose folds do not match the database.
     pub(super) async fn store(self, db: &Database) -> Result<Vec<JobId>, StoreError> {
         if self.ids.is_empty() {
             return Ok(Vec::new());

@@ -1,4 +1,5 @@
-//! Reads of the read models. Each query also looks for unprojected frames that it must reflect, and has those projected first.
+//! Queries of the read models. Each query also checks for unprojected frames that it must reflect, and waits for their
+//! projection first.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,10 +23,10 @@ use super::PgStore;
 use crate::columns::{self, bigint, job_ids, key, number, only};
 use crate::parameter::Parameter;
 
-/// How often a read has the same frames projected before it fails.
+/// Maximum number of times that a read requests the projection of the same frames before it fails.
 const PROJECTIONS_MAX: usize = 5;
 
-/// The jobs that a read must be current for.
+/// The jobs whose projections must be current for a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scope {
     /// The job `$1`.
@@ -34,12 +35,12 @@ enum Scope {
     Tenant,
     /// The jobs other than `$1` that have finished work under the key `$2`.
     Memo,
-    /// The jobs without an owner, which no other node may ever project.
+    /// The jobs without an owner, which another node might never project.
     Orphans,
 }
 
 impl Scope {
-    /// Returns the query for those of the jobs that have unprojected frames.
+    /// Returns the query that selects the jobs in this scope that have unprojected frames.
     const fn lagging(self) -> &'static str {
         match self {
             Self::Job => "SELECT job_id FROM anthill.unprojected WHERE job_id = $1",
@@ -57,7 +58,7 @@ impl Scope {
 }
 
 impl PgStore {
-    /// Runs a query whose one column is JSON.
+    /// Runs a query whose only column is JSON, after the jobs in `scope` have been projected.
     async fn read<T: DeserializeOwned>(
         &self,
         scope: Scope,
@@ -87,7 +88,8 @@ impl PgStore {
         );
         for _ in 0..PROJECTIONS_MAX {
             for (job_id, error) in self.project(wanted.keys().copied().collect()).await? {
-                // One damaged journal must not hide the others. A newer one is sound, and must not be left out.
+                // One damaged journal must not hide the others. A journal in a newer format is valid, and must not be
+                // silently omitted.
                 let is_newer = matches!(error, StoreError::TooNew { .. });
                 if scope == Scope::Job || (scope == Scope::Tenant && is_newer) {
                     return Err(error);

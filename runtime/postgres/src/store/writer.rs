@@ -1,6 +1,6 @@
-//! The writer: commits the queued appends of all jobs in groups, one group at a time and in the order of the queue.
+//! The writer: commits the queued appends of all jobs in groups, one group at a time and in queue order.
 //!
-//! It retries through an outage. Meanwhile the queue fills, and callers wait for room in it.
+//! It retries through an outage. Meanwhile the queue fills, and callers wait for capacity.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -23,7 +23,7 @@ use super::blobs;
 use super::heads::Heads;
 use crate::Database;
 
-/// Maximum number and bytes of the appends in the queue. A larger append passes an empty queue.
+/// Maximum number and total size of the queued appends. A larger append is accepted when the queue is empty.
 const QUEUE_MAX: usize = 4096;
 const QUEUE_BYTES_MAX: u32 = 64 * 1024 * 1024;
 
@@ -40,7 +40,7 @@ pub(super) struct Written {
     pub(super) backlog: Arc<Backlog>,
 }
 
-/// An append, or without a frame a request to report when the earlier ones are done.
+/// An append, or, if `frame` is `None`, a request to be notified when all earlier appends are done.
 pub(super) struct Queued {
     frame: Option<Prepared>,
     reply: Reply,
@@ -82,7 +82,7 @@ impl Queue {
         (Self { sender, room }, receiver)
     }
 
-    /// Waits for room and queues a frame.
+    /// Waits for capacity and queues a frame.
     pub(super) async fn push(&self, frame: Option<Prepared>) -> Result<Durable, StoreError> {
         let bytes = u32::try_from(frame.as_ref().map_or(0, Prepared::bytes)).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room)
@@ -113,9 +113,9 @@ impl Queue {
     }
 }
 
-/// The task that writes.
+/// The background task that commits appends.
 pub(super) struct Writer {
-    /// A patient handle.
+    /// A patient database handle.
     pub(super) db: Database,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) author: i64,
@@ -142,12 +142,12 @@ impl Writer {
                 self.commit(group).await;
             }
             gauge!(QUEUE).set(queue.len() as f64);
-            // The callers that were just answered usually have another frame, which should join the next group.
+            // The callers that just got a reply usually have another frame, which should join the next group.
             tokio::task::yield_now().await;
         }
     }
 
-    /// Takes appends from the front until one must wait for the outcome of the others.
+    /// Builds a group from the front of the queue, until the group is full or an append must wait for its outcome.
     async fn gather(&self, waiting: &mut VecDeque<Queued>) -> Group {
         let mut group = Group::default();
         while let Some(Queued { frame, reply }) = waiting.pop_front_if(|next| group.accepts(next)) {
@@ -173,7 +173,8 @@ impl Writer {
         group
     }
 
-    /// Returns the head that a frame follows. Only the database's head may refuse it.
+    /// Returns the head that a frame follows. A frame is rejected only against the database's head, never the cached
+    /// one.
     async fn admit(&self, header: &FrameHeader) -> Result<JournalHead, StoreError> {
         let FrameHeader {
             job_id, seq, epoch, ..
@@ -272,7 +273,7 @@ impl Writer {
         counter!(BYTES, "kind" => "blob").increment(blob_bytes as u64);
     }
 
-    /// Determines why the database refused a run.
+    /// Determines why the database rejected a run.
     async fn explain(&self, run: &Run) -> StoreError {
         let (first, _) = &run.frames[0];
         let FrameHeader {
@@ -295,8 +296,8 @@ impl Writer {
 }
 
 impl Group {
-    /// Returns whether the next entry can be handled before this group is committed. A frame that may be refused on its own starts a
-    /// new run, so that the frames before it are written.
+    /// Returns whether the next entry can be handled before this group is committed. A frame that may be rejected on
+    /// its own starts a new run, so that the frames before it are still written.
     fn accepts(&self, next: &Queued) -> bool {
         let Some(Prepared { header, needed, .. }) = &next.frame else {
             return self.runs.is_empty();

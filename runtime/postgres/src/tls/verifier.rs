@@ -1,8 +1,8 @@
-//! Verifies a server's certificate.
+//! Verification of the database server's certificate.
 //!
-//! `rustls` applies the rules of the public web. Plain `openssl` commands make certificates that break them and that `libpq`
-//! accepts: X.509 version 1, an authority's certificate used by the server itself, a name only in CN. These are accepted under an
-//! operator's own `sslrootcert`.
+//! `rustls` applies the rules of the public web. Plain `openssl` commands create certificates that break these rules
+//! but that `libpq` accepts: X.509 version 1, a CA certificate used by the server itself, or a name only in the CN.
+//! These are accepted if the operator supplies an `sslrootcert`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Whether `libpq`'s additional rules apply. They do not evaluate name constraints, so no authority may have any.
+    /// Whether `libpq`'s more lenient rules apply. They do not evaluate name constraints, so no CA may have any.
     fn is_private(&self, chain: &[CertificateDer<'_>]) -> bool {
         let is_unconstrained = |der: &CertificateDer<'_>| {
             parse(der).is_ok_and(|authority| matches!(authority.name_constraints(), Ok(None)))
@@ -41,7 +41,7 @@ impl Verifier {
             && chain.iter().all(is_unconstrained)
     }
 
-    /// Whether a certificate is itself in `sslrootcert`, or has version 1 and is signed by an authority in it.
+    /// Whether a certificate is itself in `sslrootcert`, or has version 1 and is signed by a CA in it.
     fn is_directly_trusted(&self, der: &CertificateDer<'_>, own: &X509Certificate<'_>) -> bool {
         let has_signed = |root: X509Certificate<'_>| {
             (root.is_ca() || root.version() == X509Version::V1)
@@ -126,7 +126,7 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError>
         .map_err(|_| CertificateError::BadEncoding)
 }
 
-/// Whether a certificate's key has signed a message with one of these algorithms.
+/// Whether `signature` is a valid signature of `message` by `signer` under one of `algorithms`.
 fn is_signed(
     algorithms: &[&dyn SignatureVerificationAlgorithm],
     signer: &X509Certificate<'_>,

@@ -9,20 +9,20 @@ use tokio_postgres::Config;
 use super::decoded;
 use crate::failure::causes;
 
-/// The treatment of a parameter.
+/// The way a connection parameter is handled.
 #[derive(Clone, Copy)]
 enum Handling {
-    /// The driver reads it.
+    /// Passed to the driver.
     Driver,
-    /// This crate reads it.
+    /// Interpreted by this crate.
     Own,
-    /// It makes no difference to a node.
+    /// Accepted, but has no effect.
     Ignored,
-    /// Only these values are accepted; they describe what a node does anyway.
+    /// Accepted only with one of these values, which match what a node does anyway.
     Only(&'static [&'static str]),
 }
 
-/// Each parameter's name, its variable if that is read, and its treatment.
+/// Each parameter's name, its environment variable (empty if none is read), and its handling.
 const KNOWN: &[(&str, &str, Handling)] = &[
     ("host", "PGHOST", Handling::Driver),
     ("hostaddr", "PGHOSTADDR", Handling::Driver),
@@ -66,7 +66,7 @@ const KNOWN: &[(&str, &str, Handling)] = &[
     ("sslcrl", "PGSSLCRL", Handling::Only(&[])),
     ("sslcrldir", "PGSSLCRLDIR", Handling::Only(&[])),
     ("sslpassword", "", Handling::Only(&[])),
-    // A node needs the primary, UTF-8 and its own detection of dead servers.
+    // A node always needs the primary, UTF-8 and its own detection of dead servers.
     ("target_session_attrs", "", Handling::Ignored),
     ("client_encoding", "", Handling::Ignored),
     ("keepalives_idle", "", Handling::Ignored),
@@ -85,11 +85,12 @@ const KNOWN: &[(&str, &str, Handling)] = &[
     ("pool_timeout", "", Handling::Ignored),
 ];
 
-/// Decoded values by name.
+/// Decoded connection parameters by name.
 pub(super) struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
-    /// Reads `HOSTS/DATABASE?OPTIONS`. Options override the rest of the URL, and the URL overrides the variables.
+    /// Parses `HOSTS/DATABASE?OPTIONS`. Options override the rest of the URL, and the URL overrides the environment
+    /// variables.
     pub(super) fn new(text: &str, variables: &BTreeMap<String, String>) -> Result<Self, String> {
         let (server, query) = text.split_once('?').unwrap_or((text, ""));
         let mut values = of_server(server);
@@ -119,7 +120,7 @@ impl Parameters {
                 });
             }
         }
-        // The driver needs a name for TLS.
+        // The driver needs a host name for TLS.
         if let Some(addresses) = values.get("hostaddr").cloned() {
             values.entry("host".to_owned()).or_insert(addresses);
         }
@@ -130,7 +131,7 @@ impl Parameters {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Returns the driver's share of the parameters.
+    /// Returns the driver configuration for the parameters that the driver handles.
     pub(super) fn config(&self) -> Result<Config, String> {
         let of_driver = KNOWN
             .iter()
@@ -143,7 +144,8 @@ impl Parameters {
         parsed.map_err(|error| causes(&error))
     }
 
-    /// Whether `require_auth` restricts the login. Fails if it excludes SCRAM, the only method that can be enforced.
+    /// Whether `require_auth` restricts the authentication method. Fails if it excludes SCRAM, the only method that can
+    /// be enforced.
     pub(super) fn requires_scram(&self) -> Result<bool, String> {
         let Some(methods) = self.get("require_auth") else {
             return Ok(false);
@@ -156,7 +158,7 @@ impl Parameters {
     }
 }
 
-/// Reads `HOST:PORT,HOST:PORT/DATABASE`.
+/// Parses `HOST:PORT,HOST:PORT/DATABASE`.
 fn of_server(server: &str) -> BTreeMap<String, String> {
     let (hosts, database) = server.split_once('/').unwrap_or((server, ""));
     let pairs = hosts.split(',').map(|host| match host.rsplit_once(':') {
@@ -171,14 +173,14 @@ fn of_server(server: &str) -> BTreeMap<String, String> {
     ])
 }
 
-/// Reads `NAME=VALUE&NAME=VALUE`. Repeated hosts and ports form lists.
+/// Parses `NAME=VALUE&NAME=VALUE`. Repeated hosts and ports form lists.
 fn of_query(query: &str) -> Result<BTreeMap<String, String>, String> {
     let mut values = BTreeMap::new();
     for option in query.split('&').filter(|option| !option.is_empty()) {
         let pair = option.split_once('=');
         let (name, value) = pair.ok_or("expected options of the form `?NAME=VALUE&NAME=VALUE`")?;
         if !KNOWN.iter().any(|(known, ..)| *known == name) {
-            // It may be the rest of a password with an unencoded `&`.
+            // Do not quote the option, which may be the rest of a password with an unencoded `&`.
             if query.contains("password=") {
                 return Err("it has an invalid option: percent-encode the password".to_owned());
             }

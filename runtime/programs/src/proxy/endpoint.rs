@@ -13,16 +13,16 @@ use hyper::{Request, Response};
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-/// How long a request waits for the agent, which connects just after the program has started.
+/// The time that a request waits for the agent, which connects just after the program has started.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
-/// Passes a program's requests to its agent.
+/// Forwards a program's model requests to its agent.
 #[derive(Default)]
 pub(crate) struct Endpoint(SetOnce<ModelEndpoint>);
 
 impl Endpoint {
     pub(crate) fn connect(&self, models: ModelEndpoint) {
-        // A program has one agent.
+        // A program has only one agent, so later calls are ignored.
         let _ = self.0.set(models);
     }
 

@@ -1,4 +1,5 @@
-//! The target of a proxied request: whether the host list allows it, and the connection to it. The rules are those of HTTP tools.
+//! Checks the target of a proxied request against the host list and connects to it. The rules are the same as for HTTP
+//! tools.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -15,13 +16,13 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use url::{Host, Url};
 
-/// The longest wait for one address before the next one is tried.
+/// The connect timeout for one address, after which the next one is tried.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest wait for the check of a name that the company's proxy resolves.
+/// The DNS timeout for checking a name that the upstream proxy will resolve.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An error response of the proxy itself.
+/// An error response from the proxy itself.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
     pub(super) status: StatusCode,
@@ -44,7 +45,7 @@ impl Refusal {
     }
 }
 
-/// Returns the origin of a request if the list allows it. A tunnel counts as `https`.
+/// Returns the origin of a request if the host list allows it. A tunnel counts as `https`.
 pub(super) fn allowed(
     method: &Method,
     uri: &Uri,
@@ -78,11 +79,12 @@ pub(super) fn allowed(
     }))
 }
 
-/// Connects to an allowed origin. A name is resolved once, so that the checked addresses are the ones that are used.
+/// Connects to an allowed origin. A name is resolved only once, so that the addresses used are the ones that were
+/// checked.
 pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream, Refusal> {
     let port = url.port_or_known_default().unwrap_or_default();
     if let Some(proxy) = rules.proxy.as_ref().filter(|_| !rules.is_direct(url)) {
-        // Behind a proxy, public names often do not resolve.
+        // Behind a proxy, public names often do not resolve, so a failed lookup is ignored.
         if let Some(name) = url.domain()
             && let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host((name, port))).await
         {
@@ -121,7 +123,7 @@ pub(super) async fn connect(url: &Url, rules: &NetworkRules) -> Result<TcpStream
     Err(Refusal::unreachable(url, &cause))
 }
 
-/// Opens a tunnel through the company's proxy.
+/// Opens a tunnel through the upstream proxy in `network.proxy`.
 async fn through(proxy: &Url, url: &Url) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
     let port = url.port_or_known_default().unwrap_or_default();
     let target: Uri = format!("https://{}:{port}", url.host_str().unwrap_or_default()).parse()?;
@@ -137,7 +139,7 @@ async fn through(proxy: &Url, url: &Url) -> Result<TcpStream, Box<dyn std::error
     Ok(TowerToHyperService::new(tunnel).call(target).await?.into_inner())
 }
 
-/// Keeps the addresses of a name that are public, or that the operator allows.
+/// Returns the addresses of `name` that are public or that the operator allows. Fails if there are none.
 pub(super) fn public(
     name: &str,
     found: impl Iterator<Item = SocketAddr>,
@@ -152,7 +154,7 @@ pub(super) fn public(
     Ok(public)
 }
 
-/// The entry of a host list that allows this origin.
+/// Returns the host list entry that would allow this origin.
 fn entry(url: &Url) -> String {
     let host = url.host_str().unwrap_or_default();
     match (url.scheme(), url.port_or_known_default().unwrap_or_default()) {

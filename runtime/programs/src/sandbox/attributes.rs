@@ -1,8 +1,9 @@
 //! Changes the modes, owners and times of a program's own files on its behalf.
 //!
-//! Landlock does not restrict these calls, and a filter cannot see which file they name. So the kernel passes each call to this
-//! process, which opens the file, checks where it is, and changes the open file. The call itself never continues, so the program
-//! cannot swap the path after the check. Unlike read-only mounts, this needs no namespace and works in containers.
+//! Landlock does not restrict these calls, and a seccomp filter cannot see which file they refer to. So the kernel
+//! passes each call to this process, which opens the file, checks its location, and changes the open file. The original
+//! call is never resumed, so the program cannot swap the path after the check. Unlike read-only mounts, this needs no
+//! namespace and works in containers.
 
 use std::ffi::{CStr, OsStr};
 use std::fs::{self, File};
@@ -23,30 +24,30 @@ use tokio::task::JoinSet;
 
 use super::filter;
 
-/// How a call names its file. The new values follow these arguments.
+/// The arguments with which a system call identifies its file. The new attribute values follow them.
 #[derive(Clone, Copy)]
 enum Naming {
     Descriptor,
     /// A path, with the flags that the call implies.
     #[cfg(target_arch = "x86_64")]
     Path(AtFlags),
-    /// A directory and a path, with the position of the argument that has flags.
+    /// A directory descriptor and a path, with the index of the flags argument if there is one.
     At(Option<usize>),
 }
 
-/// What a call changes.
+/// The attribute that a system call changes.
 #[derive(Clone, Copy)]
 enum Change {
     Mode,
     Owner,
-    /// With the nanoseconds in one unit of a time's fraction, if times have one.
+    /// Holds the nanoseconds per unit of the sub-second field, if the call has one.
     Times(Option<i64>),
 }
 
 const CALLS: &[(libc::c_long, Naming, Change)] = &[
     (libc::SYS_fchmod, Naming::Descriptor, Change::Mode),
     (libc::SYS_fchmodat, Naming::At(None), Change::Mode),
-    // `fchmodat2` has this number on all machines.
+    // `fchmodat2` has this number on all architectures.
     (452, Naming::At(Some(3)), Change::Mode),
     (libc::SYS_fchown, Naming::Descriptor, Change::Owner),
     (libc::SYS_fchownat, Naming::At(Some(4)), Change::Owner),
@@ -77,7 +78,7 @@ const CALLS: &[(libc::c_long, Naming, Change)] = &[
     ),
 ];
 
-/// Receives the calls of one program.
+/// Handles the intercepted system calls of one program.
 pub(super) struct AttributeBroker {
     listener: OwnedFd,
     /// The directories in which the program may write.
@@ -85,7 +86,8 @@ pub(super) struct AttributeBroker {
 }
 
 impl AttributeBroker {
-    /// Intercepts the calls of this thread and of what it starts. Returns `None` where the kernel can only deny them.
+    /// Intercepts the calls of this thread and of the processes that it spawns. Returns `None` if the kernel can only
+    /// deny them.
     pub(super) fn intercept(writable: Vec<PathBuf>) -> io::Result<Option<Self>> {
         let listener = filter::intercept(CALLS.iter().map(|(number, ..)| *number))?;
         Ok(listener.map(|listener| Self { listener, writable }))
@@ -116,7 +118,7 @@ impl AttributeBroker {
     }
 }
 
-/// Answers one waiting call. Returns `false` if there is none.
+/// Handles one pending call. Returns `false` if there is none.
 fn answer_next(listener: &OwnedFd, writable: &[PathBuf]) -> bool {
     let mut polled = [PollFd::new(listener, PollFlags::IN)];
     let waiting = rustix::io::retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())));
@@ -188,7 +190,7 @@ const fn word(argument: u64) -> u32 {
     argument as u32
 }
 
-/// The directory in `/proc` of a thread that waits in a call.
+/// The `/proc` directory of a thread that is blocked in an intercepted call.
 struct Caller(PathBuf);
 
 impl Caller {

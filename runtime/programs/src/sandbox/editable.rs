@@ -1,14 +1,15 @@
-//! The source code of editable installs (`pip install -e`), which lives outside the Python environment.
+//! Discovery of the sources of editable installs (`pip install -e`), which are outside the Python environment.
 //!
-//! The environment names it in `.pth` files and finder modules. Only modules and packages are opened there, never a project's
-//! other files, such as `.env` and `.git`. The search runs at every start, because these are the files that people edit.
+//! The environment lists them in `.pth` files and finder modules. Only modules and packages are made readable, never a
+//! project's other files, such as `.env` and `.git`. The search runs at every start, because these are the files that
+//! people edit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::runtimes::{entries, is_private, is_regular, name, text};
 
-/// The files that mark a bundle or a checkout. An environment inside one may have come with it.
+/// The names that mark a bundle or a checkout. An environment inside one may have been shipped with it.
 const ORIGINS: [&str; 3] = ["bundle.toml", "roles", ".git"];
 
 /// Maximum nesting of namespace packages, which have no `__init__.py`.
@@ -22,7 +23,7 @@ const STEPS_MAX: usize = 4096;
 pub(super) struct Sources {
     /// Modules and packages.
     pub(super) read: Vec<PathBuf>,
-    /// The directories that it searches for them.
+    /// The directories that Python searches for modules.
     pub(super) listed: Vec<PathBuf>,
     /// The directories that would have the same effect in `PYTHONPATH`.
     pub(super) roots: Vec<PathBuf>,
@@ -30,7 +31,8 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Finds the sources of an environment that a bundle has chosen. If it lies in a bundle or a checkout, so must they.
+    /// Finds the sources of an environment that a bundle has chosen. If the environment is inside a bundle or a
+    /// checkout, the sources must be too.
     pub(super) fn of_named(root: &Path, home: Option<&Path>) -> Self {
         let is_origin = |folder: &&Path| ORIGINS.iter().any(|mark| folder.join(mark).exists());
         Self::within(
@@ -95,7 +97,7 @@ impl Sources {
     }
 }
 
-/// Returns the paths that a file in `site-packages` adds to the search for modules.
+/// Returns the paths that a file in `site-packages` adds to the module search path.
 fn targets(file: &Path) -> Vec<PathBuf> {
     if has_extension(file, "pth") {
         let text = text(file);
@@ -103,7 +105,7 @@ fn targets(file: &Path) -> Vec<PathBuf> {
         let paths = lines.filter(|line| !line.is_empty() && !line.starts_with("import "));
         return paths.map(|line| file.with_file_name(line)).collect();
     }
-    // The finders of setuptools are `__editable___NAME_finder.py`, and those of Hatch and PDM `_editable_impl_NAME.py`.
+    // Finders are named `__editable___NAME_finder.py` by setuptools, and `_editable_impl_NAME.py` by Hatch and PDM.
     if !has_extension(file, "py") || !name(file).trim_start_matches('_').starts_with("editable") {
         return Vec::new();
     }

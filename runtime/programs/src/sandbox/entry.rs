@@ -9,9 +9,10 @@ use std::process::ExitCode;
 use super::launcher::{EXECUTABLE, FLAG, VIEW, launch};
 use super::view::init;
 
-/// Enables host lists without privileges, and views of workspaces. Call it first in `main`, with the process's arguments, before any thread starts.
+/// Enables unprivileged host lists and workspace views. Call it first in `main`, with the process's arguments, before
+/// any thread starts.
 ///
-/// Returns `None` in an ordinary process. In one that was started as a launcher it returns the exit code, if it returns.
+/// Returns `None` in an ordinary process. In a launcher, it either executes the program or returns the exit code.
 pub fn launch_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
     let mut arguments = arguments.into_iter().skip(1);
     if arguments.next().is_none_or(|first| first != FLAG) {

@@ -13,10 +13,10 @@ use seccompy::FilterWithListenerFlags;
 
 use super::starter::Starter;
 
-/// The first version that keeps programs from emptying files which they may not write. It came with Linux 6.2.
+/// The first Landlock ABI that restricts truncating files (Linux 6.2).
 pub(super) const KEEPS_WHOLE: ABI = ABI::V3;
 
-/// System calls that reach beyond the program's own processes and files, and that no program needs for its work.
+/// System calls that reach beyond the program's own processes and files, and that no program needs.
 const DENIED: [libc::c_long; 49] = [
     libc::SYS_acct,
     libc::SYS_add_key,
@@ -69,20 +69,21 @@ const DENIED: [libc::c_long; 49] = [
     libc::SYS_userfaultfd,
 ];
 
-/// More of them, whose names depend on the machine.
+/// Further denied calls that are specific to the architecture.
 #[cfg(target_arch = "x86_64")]
 const DENIED_HERE: [libc::c_long; 3] = [libc::SYS_ioperm, libc::SYS_iopl, libc::SYS_kexec_file_load];
-/// `kexec_file_load`, which `libc` does not name for every C library; all newer machines share its number.
+/// `kexec_file_load`, which `libc` does not define for every C library. All newer architectures share its number.
 #[cfg(not(target_arch = "x86_64"))]
 const DENIED_HERE: [libc::c_long; 1] = [294];
 
-/// System calls that must look as if the kernel did not know them, so that programs fall back to others. The flags of
-/// `clone3` lie in memory, where no filter can look; programs fall back to `clone`. What is written to a `memfd` counts
-/// as memory of no process; programs fall back to files.
+/// System calls that fail with `ENOSYS`, so that programs use a fallback.
+///
+/// The flags of `clone3` are in memory, which a filter cannot inspect, so programs fall back to `clone`. Data in a
+/// `memfd` counts towards no process's memory, so programs fall back to files.
 const UNKNOWN: [libc::c_long; 3] = [libc::SYS_clone3, libc::SYS_memfd_create, libc::SYS_memfd_secret];
 
-/// System calls that change extended attributes, which Landlock does not restrict. They fail as on a file system without such
-/// attributes, so `cp -p` and `tar` carry on.
+/// System calls that change extended attributes, which Landlock does not restrict. They fail as on a file system
+/// without such attributes, so `cp -p` and `tar` still work.
 const UNSUPPORTED: [libc::c_long; 9] = [
     libc::SYS_fremovexattr,
     libc::SYS_fsetxattr,
@@ -90,13 +91,13 @@ const UNSUPPORTED: [libc::c_long; 9] = [
     libc::SYS_lsetxattr,
     libc::SYS_removexattr,
     libc::SYS_setxattr,
-    // `setxattrat`, `removexattrat` and `file_setattr` have these numbers on all machines.
+    // `setxattrat`, `removexattrat` and `file_setattr` have these numbers on all architectures.
     463,
     466,
     469,
 ];
 
-/// The filtered calls that reach nothing outside in the namespaces of a [view](super::view).
+/// Filtered calls that are allowed in a [view](super::view), whose namespaces contain their effects.
 const LOCAL_TO_VIEW: [libc::c_long; 7] = [
     libc::SYS_memfd_create,
     libc::SYS_mq_open,
@@ -109,15 +110,14 @@ const LOCAL_TO_VIEW: [libc::c_long; 7] = [
 
 type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 
-/// Requests of `ioctl` that set flags of a file, such as that it cannot be removed, and need it open for reading only:
-/// `FS_IOC_SETFLAGS` in both of its sizes, and `FS_IOC_FSSETXATTR`.
+/// `ioctl` requests that set file flags, such as immutable, and need only read access: `FS_IOC_SETFLAGS` in both sizes,
+/// and `FS_IOC_FSSETXATTR`.
 const SET_FLAGS: [u64; 3] = [0x4008_6602, 0x4004_6602, 0x401c_5820];
 
-/// The bits of a socket's type that say its kind; the others are flags.
+/// The mask for a socket's type, without the flags.
 const SOCKET_KIND: u64 = 0xf;
 
-/// System calls that change the process which their first argument names: its limits, or the processor time that it
-/// gets.
+/// System calls that change the limits or scheduling of the process in their first argument.
 const CHANGE_PROCESS: [libc::c_long; 5] = [
     libc::SYS_prlimit64,
     libc::SYS_sched_setaffinity,
@@ -126,11 +126,11 @@ const CHANGE_PROCESS: [libc::c_long; 5] = [
     libc::SYS_sched_setscheduler,
 ];
 
-/// System calls that change a priority. Their second argument names a process or, where the first one has the value
-/// given here, a user; 0 would then be the program's own user, with every process of that user.
+/// System calls that change a priority, each with the first argument that makes the second one a user ID instead of a
+/// process ID. User 0 means all processes of the calling user.
 const CHANGE_PRIORITY: [(libc::c_long, u64); 2] = [(libc::SYS_setpriority, 2), (libc::SYS_ioprio_set, 3)];
 
-/// Flags of `clone` that make namespaces, in which a program could do more than outside.
+/// `clone` flags that create namespaces, in which a program would gain privileges.
 const NAMESPACES: [libc::c_int; 7] = [
     libc::CLONE_NEWCGROUP,
     libc::CLONE_NEWIPC,
@@ -141,17 +141,17 @@ const NAMESPACES: [libc::c_int; 7] = [
     libc::CLONE_NEWUTS,
 ];
 
-/// On x86-64 every system call has a second number with this bit.
+/// On x86-64, every system call has a second number with this bit set, for the x32 ABI.
 #[cfg(target_arch = "x86_64")]
 const SECOND_NUMBER: Option<i64> = Some(0x4000_0000);
 #[cfg(not(target_arch = "x86_64"))]
 const SECOND_NUMBER: Option<i64> = None;
 
-/// Filters of system calls: for those that look unknown, those that are denied, and those that look unsupported.
+/// The compiled seccomp filters of a program, one for each error number.
 pub(super) struct Filter(Vec<BpfProgram>);
 
 impl Filter {
-    /// For threads with these permits, which this version of Landlock holds as well.
+    /// Builds the filters for a program with these permits, under the given Landlock ABI.
     pub(super) fn new(may: &Permits, landlock: ABI) -> io::Result<Self> {
         let mut denied: Rules = DENIED.into_iter().chain(DENIED_HERE).map(always).collect();
         denied.extend(on_others().map_err(io::Error::other)?);
@@ -166,7 +166,7 @@ impl Filter {
         let mut unknown: Rules = UNKNOWN.into_iter().map(always).collect();
         if (ABI::V1..KEEPS_WHOLE).contains(&landlock) {
             denied.extend(emptying().map_err(io::Error::other)?);
-            // Its flags lie in memory, where no filter can look.
+            // Its flags are in memory, which a filter cannot inspect.
             unknown.extend([always(libc::SYS_openat2)]);
         }
         let mut filters = vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)];
@@ -178,7 +178,7 @@ impl Filter {
         Self::failing(filters)
     }
 
-    /// For a program in a [view](super::view), which may create sockets of these families.
+    /// Builds the filters for a program in a [view](super::view), which may create sockets of the given families.
     pub(super) fn of_view(families: &[libc::c_int]) -> io::Result<Self> {
         let reaches_out = |call: &libc::c_long| !LOCAL_TO_VIEW.contains(call);
         let mut denied: Rules = DENIED
@@ -199,7 +199,7 @@ impl Filter {
         Self::failing(vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)])
     }
 
-    /// Makes the calls that match each set of rules fail with its error number.
+    /// Compiles filters that fail the calls matching each rule set with its error number.
     fn failing(filters: Vec<(Rules, i32)>) -> io::Result<Self> {
         let compiled = filters.into_iter().map(|(rules, errno)| compile(rules, errno));
         compiled.collect::<io::Result<_>>().map(Self)
@@ -209,7 +209,7 @@ impl Filter {
         Starter::new(self.0)
     }
 
-    /// Applies the filters to this thread and everything that it starts.
+    /// Applies the filters to this thread and everything that it spawns.
     pub(super) fn apply(&self) -> io::Result<()> {
         let mut filters = self.0.iter();
         let applied = filters.try_for_each(|filter| seccompiler::apply_filter(filter));
@@ -217,11 +217,11 @@ impl Filter {
     }
 }
 
-/// Passes these calls of this thread, and of what it starts, to the returned listener. They are denied instead on a kernel without
-/// listeners, and under a container runtime that has its own.
+/// Routes the given calls of this thread and its descendants to the returned listener. They are denied instead if the
+/// kernel does not support listeners, or if a container runtime has installed its own.
 pub(super) fn intercept(calls: impl Iterator<Item = libc::c_long>) -> io::Result<Option<OwnedFd>> {
     let mut rules: Rules = calls.map(always).collect();
-    // Once this listener is closed, a program's own could let the calls continue.
+    // Deny new listeners: once this one is closed, a program's own could allow the calls.
     let flag = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
     let listening = condition(1, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| rule_of(vec![one]));
     rules.insert(libc::SYS_seccomp, vec![listening.map_err(io::Error::other)?]);
@@ -270,7 +270,7 @@ fn compile(rules: Rules, errno: i32) -> io::Result<BpfProgram> {
     filter.and_then(BpfProgram::try_from).map_err(io::Error::other)
 }
 
-/// The same rules for the second numbers of the calls.
+/// Duplicates the rules for the x32 system call numbers.
 fn twice(rules: Rules) -> Rules {
     let Some(bit) = SECOND_NUMBER else {
         return rules;
@@ -282,7 +282,7 @@ fn twice(rules: Rules) -> Rules {
     rules.into_iter().chain(second).collect()
 }
 
-/// A rule for each of these flags in the first argument.
+/// Matches calls that have any of `flags` in their first argument.
 fn flagged(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     let rule = |flag: &libc::c_int| {
         let flag = u64::from(flag.cast_unsigned());
@@ -291,7 +291,7 @@ fn flagged(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     flags.iter().map(rule).collect()
 }
 
-/// Matches calls that change another process than the calling one, which all of them know as 0.
+/// Matches calls that change another process. They all use 0 for the calling process.
 fn on_others() -> Result<Rules, String> {
     let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| rule_of(vec![one]));
     let mut rules = BTreeMap::new();
@@ -305,10 +305,10 @@ fn on_others() -> Result<Rules, String> {
     Ok(rules)
 }
 
-/// Matches calls that empty a file without opening it for writing, which is all that older versions of Landlock look at. So
-/// `ftruncate` needs no rule.
+/// Matches calls that truncate a file without opening it for writing. Older Landlock ABIs check only opening for
+/// writing, which covers `ftruncate`.
 fn emptying() -> Result<Rules, String> {
-    // Both together open a file for neither reading nor writing, and still empty it.
+    // Both flags together open a file for neither reading nor writing, but still truncate it.
     let neither = libc::O_WRONLY | libc::O_RDWR;
     let mask = u64::from((libc::O_TRUNC | neither).cast_unsigned());
     let opening = |argument| -> Result<Vec<SeccompRule>, String> {
@@ -326,8 +326,8 @@ fn emptying() -> Result<Rules, String> {
     ]))
 }
 
-/// Matches sockets of all families but these. Local sockets lead to services that do what they are asked, whatever this program
-/// may do.
+/// Matches sockets of any family not in `allowed`. Unix sockets reach services that would act for the program
+/// regardless of its permits.
 fn other_families(allowed: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     let other_than = |family: &libc::c_int| condition(0, SeccompCmpOp::Ne, u64::from(family.cast_unsigned()));
     Ok(vec![rule_of(
@@ -335,8 +335,8 @@ fn other_families(allowed: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
     )?])
 }
 
-/// Matches pairs of sockets that can send to others than each other: one for datagrams reaches every such socket of the machine by
-/// its path. The kernel takes a raw one for the same.
+/// Matches socket pairs that can send to other sockets. A datagram pair can reach any Unix datagram socket by its path,
+/// and the kernel treats a raw pair as a datagram pair.
 fn unbound_pairs() -> Result<Vec<SeccompRule>, String> {
     let number = |value: libc::c_int| u64::from(value.cast_unsigned());
     let of_kind = |kind| condition(1, SeccompCmpOp::MaskedEq(SOCKET_KIND), number(kind));
@@ -348,7 +348,7 @@ fn unbound_pairs() -> Result<Vec<SeccompRule>, String> {
     conditions.into_iter().map(|one| rule_of(vec![one])).collect()
 }
 
-/// Matches the requests of [`SET_FLAGS`].
+/// Matches the `ioctl` requests in [`SET_FLAGS`].
 fn setting_flags() -> Result<Vec<SeccompRule>, String> {
     let rule = |request| condition(1, SeccompCmpOp::Eq, request).and_then(|one| rule_of(vec![one]));
     SET_FLAGS.into_iter().map(rule).collect()

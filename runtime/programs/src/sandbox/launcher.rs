@@ -1,12 +1,13 @@
-//! Launcher: a second instance of this executable that isolates itself and then becomes the program.
+//! The launcher: a second instance of this executable that isolates itself and then executes the program.
 //!
-//! An unprivileged process needs a user namespace to create a network namespace, and the kernel gives one only to a process
-//! with a single thread. The launcher inherits Landlock from the thread that starts it, and applies the filter itself.
-//! It can also, or instead, give the program access to its [own process](super::own_process), or a [view](super::view).
+//! An unprivileged process needs a user namespace to create a network namespace, and the kernel gives one only to a
+//! single-threaded process. The launcher inherits Landlock from the thread that spawns it, and applies the seccomp
+//! filter itself. It can also, or instead, give the program access to its [own process](super::own_process), or a
+//! [view](super::view).
 //!
-//! Its standard input is a socket to the parent. It sends one byte with descriptors (the pipe to the program's input, and the
-//! proxy's listener if it made a namespace), or else the text of an error. A successful `exec` closes the socket; a failed one
-//! reports its error number.
+//! Its standard input is a socket to the parent. It sends either one byte with descriptors (the pipe to the program's
+//! input, and the proxy's listener if it created a namespace) or an error message. A successful `exec` closes the
+//! socket, and a failed one reports its error number.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -34,18 +35,18 @@ use super::filter::Filter;
 use super::{namespace, own_process};
 use crate::spawn::until_free;
 
-/// The first argument of a launcher. It is followed by the Landlock version, `may.attributes`, whether to make a namespace, the
-/// number of readable places and their paths, the program's path and its `argv`.
+/// The first argument of a launcher. It is followed by the Landlock ABI, `may.attributes`, whether to create a
+/// namespace, the number of readable paths and the paths themselves, the program's path and its `argv`.
 pub(super) const FLAG: &str = "--launch-isolated-program";
 
-/// The second argument of the launcher of a view. Its plan follows.
+/// The second argument of a view's launcher. It is followed by the view's plan.
 pub(super) const VIEW: &str = "view";
 
 /// The prefix of the program's variables in the launcher's environment. Without it, `LD_PRELOAD` would run a bundle's code in
 /// the launcher before it is isolated.
 const PREFIX: &str = "ANTHILL_LAUNCH_";
 
-/// The longest wait for a launcher.
+/// The timeout for a launcher's reply.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The executable that can act as a launcher. Unset in an application that never calls [`launch_if_requested`](super::launch_if_requested).
@@ -55,9 +56,9 @@ pub(super) static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
 pub(crate) struct Launcher {
     path: &'static Path,
     settings: [String; 2],
-    /// Whether it makes a network namespace.
+    /// Whether the launcher creates a network namespace.
     isolates: bool,
-    /// The places to which it narrows reading, or none to leave that as it is.
+    /// The paths to which the launcher restricts reading. If empty, it adds no restriction.
     readable: Vec<PathBuf>,
 }
 
@@ -72,7 +73,7 @@ impl Launcher {
         })
     }
 
-    /// Returns the launcher of a view with this plan.
+    /// Like [`Self::new`], but for a view with the serialized `plan`.
     pub(super) fn of_view(plan: String, has_proxy: bool) -> Option<Self> {
         Some(Self {
             path: EXECUTABLE.get()?,
@@ -82,7 +83,7 @@ impl Launcher {
         })
     }
 
-    /// Makes it create a network namespace and apply the filter.
+    /// Makes the launcher create a network namespace and apply the filter.
     pub(super) fn isolating(self) -> Self {
         Self {
             isolates: true,
@@ -90,18 +91,19 @@ impl Launcher {
         }
     }
 
-    /// Makes it restrict reading to these places and the program's own process.
+    /// Makes the launcher restrict reading to `readable` and the program's own statistics.
     pub(super) fn narrowing(self, readable: Vec<PathBuf>) -> Self {
         Self { readable, ..self }
     }
 
-    /// Returns the places that the starting thread must allow.
+    /// Returns the paths that the spawning thread must be allowed to read.
     pub(super) fn needs(&self) -> impl Iterator<Item = &Path> {
         let processes = (!self.readable.is_empty()).then_some(Path::new("/proc"));
         std::iter::once(self.path).chain(processes)
     }
 
-    /// Starts the program that its bundle calls `name`, and returns it with the listener for its proxy, if it isolates.
+    /// Spawns the program, which its bundle calls `name`. Also returns the proxy's listener if the launcher created a
+    /// namespace.
     pub(super) fn spawn(&self, program: &Command, name: &str) -> io::Result<(Child, Option<TcpListener>)> {
         let (command, channel) = self.command(program, name)?;
         let mut child = tokio::process::Command::from(command)
@@ -120,7 +122,7 @@ impl Launcher {
         })
     }
 
-    /// Launches an empty program.
+    /// Checks that launching works by running an empty program.
     pub(super) fn check(&self) -> io::Result<()> {
         let (mut command, channel) = self.command(Command::new("/bin/sh").args(["-c", ":"]), "sh")?;
         let mut child = command.spawn()?;
@@ -162,7 +164,7 @@ impl Launcher {
     }
 }
 
-/// The error for a view that cannot be made, although the program could run without one.
+/// Returns the error for a view that cannot be created, although the program could run without one.
 pub(super) fn unsupported(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, cause)
 }
@@ -194,7 +196,7 @@ pub(super) fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result
     until_free(|| Err(command.exec()))
 }
 
-/// Sends the parent its descriptors, and returns the command for a program's path and `argv`.
+/// Sends the descriptors to the parent, and returns the command for `program`, which is a path followed by `argv`.
 pub(super) fn prepare(
     program: &[OsString],
     listener: Option<TcpListener>,
@@ -233,7 +235,7 @@ fn send(channel: &UnixStream, descriptors: &[OwnedFd]) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until the launcher has become the program, and returns the `count` descriptors that it sent.
+/// Waits until the launcher has executed the program, and returns the `count` descriptors that it sent.
 fn receive(mut channel: UnixStream, count: usize) -> io::Result<Vec<OwnedFd>> {
     channel.set_read_timeout(Some(TIMEOUT))?;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];

@@ -1,7 +1,8 @@
 //! The network namespace of a program with a host list. It has only a loopback interface, on which the proxy listens.
 //!
-//! A socket stays in the namespace where it was created, so the proxy accepts connections inside and makes its own outside.
-//! Landlock cannot replace this: it restricts TCP by port only, so the program could reach every host on the proxy's port.
+//! A socket stays in the namespace in which it was created, so the proxy accepts connections inside and opens its own
+//! outside. Landlock cannot replace this: it restricts TCP by port only, so the program could reach every host on the
+//! proxy's port.
 
 use std::io;
 use std::net::TcpListener;
@@ -12,7 +13,7 @@ use rustix::thread::UnshareFlags;
 
 use crate::proxy::ADDRESS;
 
-/// Bytes of a netlink header.
+/// The size of a netlink header.
 const HEADER_BYTES: usize = 16;
 
 /// The index of the loopback interface in every namespace.
@@ -32,7 +33,8 @@ pub(super) fn gain_privilege() -> io::Result<()> {
     unshare(UnshareFlags::NEWUSER)
 }
 
-/// The error for a machine that cannot isolate a program. A lack of descriptors is temporary, and is passed on as it is.
+/// Wraps `cause` in the error for a machine that cannot isolate a program. Running out of descriptors is temporary, so
+/// that error is returned unchanged.
 pub(super) fn unenforced(cause: io::Error) -> io::Error {
     if is_out_of_descriptors(&cause) {
         return cause;

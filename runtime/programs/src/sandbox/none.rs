@@ -1,5 +1,5 @@
-//! Where the operating system has no way to hold programs to what they may do, they run as they are; those that demand more
-//! do not run.
+//! The fallback for platforms without a sandbox. Programs run unrestricted, unless they are `strict` or have a host
+//! list, in which case they are rejected.
 
 use std::ffi::OsString;
 use std::io;
@@ -14,26 +14,26 @@ use tokio::task::JoinSet;
 use crate::confinement::Holds;
 use crate::spawn::{Spawned, until_free};
 
-/// Nothing that programs are held to.
+/// A sandbox that enforces nothing.
 pub(crate) struct Sandbox;
 
-/// The places of one program.
+/// The directories and executables of one program.
 pub(crate) struct Places<'a> {
-    /// The files of its bundle.
+    /// The directory with the bundle's files.
     pub(crate) bundle: &'a Path,
-    /// Where it may write.
+    /// The program's writable temporary directory.
     pub(crate) scratch: &'a Path,
-    /// Its copy of a workspace, where it may write too.
+    /// The program's writable copy of a workspace.
     pub(crate) workspace: Option<&'a Path>,
-    /// Its executable, and the interpreter of that.
+    /// The program's executable and its interpreter.
     pub(crate) executables: &'a [PathBuf],
 }
 
-/// Starts a program directly.
+/// Spawns a program directly.
 pub(crate) struct Spawner;
 
 impl Spawner {
-    /// Starts the program. It never has a proxy.
+    /// Spawns the program, which never has a proxy.
     pub(crate) fn spawn(self, command: &mut Command, _: &str) -> io::Result<Spawned> {
         Ok(Spawned {
             child: until_free(|| command.spawn())?,
@@ -44,17 +44,15 @@ impl Spawner {
 }
 
 impl Sandbox {
-    /// As on other systems.
     pub(crate) fn new(_: Option<&OsString>, _: Option<&OsString>, _: &Path) -> io::Result<Self> {
         Ok(Self)
     }
 
-    /// Returns that a program is held to nothing.
     pub(crate) const fn holds(&self, _: &Permits) -> Holds {
         holds()
     }
 
-    /// Programs can signal whatever their user can.
+    /// Always `false`: programs can signal any process that their user can.
     pub(crate) const fn holds_signals(&self) -> bool {
         false
     }
@@ -70,12 +68,12 @@ impl Sandbox {
         check_views().map(|()| Spawner)
     }
 
-    /// Editable installs are not searched on this system.
+    /// Returns nothing, because editable installs are not searched on this system.
     pub(crate) const fn import_roots(&self, _: &Permits) -> Vec<PathBuf> {
         Vec::new()
     }
 
-    /// Starts it, unless it demands to be confined.
+    /// Runs `start`, unless the program is `strict` or has a host list.
     pub(crate) fn within<T, Then: FnOnce()>(
         &self,
         may: &Permits,
@@ -106,12 +104,12 @@ pub fn check_views() -> io::Result<()> {
     ))
 }
 
-/// This system needs no launcher.
+/// Returns `None`, because this system needs no launcher.
 pub fn launch_if_requested(_: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
     None
 }
 
-/// Nothing on this system.
+/// Reports that this system enforces no restrictions.
 pub const fn holds() -> Holds {
     Holds::NOTHING
 }

@@ -1,9 +1,9 @@
-//! Lets a program read its own statistics in `/proc/self`, and nothing else in `/proc`.
+//! Read access to a program's own statistics in `/proc/self`, and to nothing else in `/proc`.
 //!
-//! A Landlock rule names a file that exists, so this one can only be made by the process itself. The thread that starts a
-//! [launcher](super::launcher) therefore allows all of `/proc`, and the launcher narrows that with a second layer before it
-//! becomes the program. Leaving `/proc` open would expose the command lines of all processes, and the daemon's environment
-//! through that thread.
+//! A Landlock rule needs an existing file, so only the process itself can create this rule. The thread that spawns a
+//! [launcher](super::launcher) therefore allows all of `/proc`, and the launcher narrows that with a second layer
+//! before it executes the program. Leaving `/proc` readable would expose the command lines of all processes and,
+//! through that thread, the daemon's environment.
 
 use std::ffi::OsString;
 use std::io;
@@ -19,18 +19,19 @@ use rustix::fs::{Mode, OFlags};
 /// The readable files in `/proc/self`. Others, such as `net` and `mountinfo`, describe the machine.
 const FILES: [&str; 7] = ["cmdline", "io", "limits", "maps", "stat", "statm", "status"];
 
-/// The runtimes whose standard libraries read these files. Others have to ask, because a launcher costs another exec.
+/// The runtimes whose standard libraries read these files. Other programs must request access, because a launcher costs
+/// another exec.
 const RUNTIMES: [&str; 5] = ["bun", "deno", "java", "node", "nodejs"];
 
-/// Returns whether an executable gets this access without asking.
+/// Whether an executable gets this access without requesting it.
 pub(super) fn is_needed_by(executable: &Path) -> bool {
     RUNTIMES.iter().any(|name| executable.ends_with(name))
 }
 
-/// Restricts reading to these places and the process's own statistics.
+/// Restricts reading to `places` and the process's own statistics.
 ///
-/// The returned descriptors must stay open across `exec`: the kernel may otherwise drop the files and create new ones, which
-/// no rule names.
+/// The returned descriptors must stay open across `exec`. Otherwise the kernel may drop the files and create new ones
+/// that no rule covers.
 pub(super) fn narrow(places: &[OsString]) -> io::Result<Vec<OwnedFd>> {
     let open = |name: &&str| rustix::fs::open(format!("/proc/self/{name}"), OFlags::PATH, Mode::empty());
     let files: Vec<OwnedFd> = FILES.iter().flat_map(open).collect();

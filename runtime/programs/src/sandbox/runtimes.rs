@@ -1,8 +1,9 @@
-//! The files that a language runtime needs outside the system directories: its installation, a virtual environment, and its
-//! settings in `/etc`.
+//! The files that a language runtime needs outside the system directories: its installation, a virtual environment, and
+//! its settings in `/etc`.
 //!
-//! A bundle chooses the executable, and may have supplied the files around it. So a directory is opened only if it is
-//! recognizably a runtime, only its usual subdirectories are opened, and no link is followed out of it.
+//! A bundle chooses the executable, and may have supplied the files around it. So a directory is made readable only if
+//! it is recognizably a runtime, access is limited to its standard subdirectories, and no symlink is followed out of
+//! it.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -12,8 +13,8 @@ use std::path::{Path, PathBuf};
 /// The names of interpreters, without a version.
 const INTERPRETERS: [&str; 8] = ["bun", "deno", "java", "node", "perl", "pypy", "python", "ruby"];
 
-/// The needs of programs in the directory above theirs, such as `/opt/python` above `/opt/python/bin`. Homebrew keeps the
-/// programs themselves in `Cellar`, and OpenSSL reads its settings when it is loaded.
+/// Paths that executables need under their installation prefix, such as `/opt/python` for `/opt/python/bin`. Homebrew
+/// stores the executables themselves in `Cellar`, and OpenSSL reads its settings when it is loaded.
 const BESIDE_PROGRAMS: [&str; 8] = [
     "lib",
     "lib64",
@@ -25,11 +26,11 @@ const BESIDE_PROGRAMS: [&str; 8] = [
     "etc/openssl@3/openssl.cnf",
 ];
 
-/// The needs of shims beside their directory. Version managers such as pyenv and asdf put shims in the place of programs;
-/// without these files a different Python than the user's would run.
+/// Paths that shims need next to their directory. Version managers such as pyenv and asdf replace executables with
+/// shims, which would run the wrong version without these files.
 const BESIDE_SHIMS: [&str; 5] = ["version", "versions", "installs", "plugins", "defaults"];
 
-/// The further parts of a JDK. Its `conf/management` can contain passwords.
+/// Additional paths of a JDK. `conf/management` is omitted because it can contain passwords.
 const BESIDE_JAVA: [&str; 6] = [
     "conf/security",
     "conf/logging.properties",
@@ -47,10 +48,10 @@ const IN_SHARED_DATA: [&str; 4] = [
     "share/uv/tools",
 ];
 
-/// Maximum number of bytes that are read of a file that lists paths.
+/// Maximum number of bytes read from a file that lists paths.
 const TEXT_BYTES_MAX: u64 = 64 * 1024;
 
-/// Returns what the programs in a directory need beside it.
+/// Returns the paths next to the directory `programs` that its executables need.
 pub(super) fn beside(programs: &Path) -> Vec<PathBuf> {
     let Some(tree) = programs.parent() else {
         return Vec::new();
@@ -71,7 +72,8 @@ pub(super) fn beside(programs: &Path) -> Vec<PathBuf> {
     parts.map(|part| tree.join(part)).collect()
 }
 
-/// Returns what the programs in a directory need elsewhere: the executables that they link to, their packages, and Go's sources.
+/// Returns other paths that the executables in `programs` need: symlinks that lead out of it, their Node packages, and
+/// Go's sources.
 pub(super) fn behind(programs: &Path) -> Vec<PathBuf> {
     let leads_out = |path: &PathBuf| {
         path.is_symlink()
@@ -92,15 +94,15 @@ pub(super) fn behind(programs: &Path) -> Vec<PathBuf> {
     needed
 }
 
-/// Returns the resolved directories above `bin` that an executable belongs to: its virtual environment, and the installation
-/// of its interpreter. Those in `/usr` are left out unless they are environments, because they are always readable.
+/// Returns the canonical installation prefixes of an executable: its virtual environment and its interpreter's
+/// installation. Installations in `/usr` are omitted, because they are always readable.
 pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
     let environment = executable.parent().and_then(root_of);
     let environment = environment.filter(|root| is_environment(root));
     let mut interpreters = vec![executable.to_owned()];
     if let Some(root) = &environment {
         interpreters.push(root.join("bin/python"));
-        // An environment that was made with `--copies` has no link to its interpreter.
+        // An environment created with `--copies` has no symlink to its interpreter.
         let settings = text(&root.join("pyvenv.cfg"));
         let pairs = settings.lines().filter_map(|line| line.split_once('='));
         let base = pairs.filter(|(key, _)| key.trim() == "home").take(1);
@@ -117,12 +119,12 @@ pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
     roots
 }
 
-/// Returns whether a directory is a virtual environment of Python.
+/// Whether a directory is a Python virtual environment.
 pub(super) fn is_environment(root: &Path) -> bool {
     is_regular(&root.join("pyvenv.cfg"))
 }
 
-/// Returns the parts of a root that its programs need.
+/// Returns the paths under an installation prefix that its executables need.
 pub(super) fn parts(root: &Path) -> Vec<PathBuf> {
     let programs = root.join("bin");
     let mut parts = beside(&programs);
@@ -136,7 +138,7 @@ pub(super) fn parts(root: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns the settings of Java and Python that distributions keep in `etc` under versioned names.
+/// Returns the Java and Python settings that distributions store in `etc` under versioned names.
 pub(super) fn settings(etc: &Path) -> Vec<PathBuf> {
     let of_runtime = |path: &PathBuf| {
         ["java", "python3."]
@@ -145,14 +147,14 @@ pub(super) fn settings(etc: &Path) -> Vec<PathBuf> {
     };
     let folders = entries(etc).filter(of_runtime);
     let inside = folders.flat_map(|folder| entries(&folder));
-    // `management` is where JMX passwords belong.
+    // `management` holds JMX passwords.
     inside
         .filter(|path| name(path) != "management")
         .flat_map(public)
         .collect()
 }
 
-/// Returns a path if every user may read all of it, and otherwise the parts that they may read.
+/// Returns `path` if all of it is world-readable, and otherwise its world-readable parts.
 fn public(path: PathBuf) -> Vec<PathBuf> {
     let Ok(metadata) = fs::symlink_metadata(&path) else {
         return Vec::new();
@@ -162,7 +164,7 @@ fn public(path: PathBuf) -> Vec<PathBuf> {
     }
     let inside: Vec<PathBuf> = entries(&path).collect();
     let parts: Vec<PathBuf> = inside.iter().cloned().flat_map(public).collect();
-    // A rule for a directory also covers the files that an upgrade replaces.
+    // Prefer a rule for the directory, which also covers files that an upgrade replaces.
     if parts == inside { vec![path] } else { parts }
 }
 
@@ -176,7 +178,7 @@ pub(super) fn is_private(folder: &Path, home: Option<&Path>) -> bool {
             .any(|system| folder.starts_with(system))
 }
 
-/// Returns the resolved directory above a directory named `bin`.
+/// Returns the canonical parent of `programs` if that directory is named `bin`.
 fn root_of(programs: &Path) -> Option<PathBuf> {
     let programs = fs::canonicalize(programs)
         .ok()
@@ -194,7 +196,7 @@ pub(super) fn is_regular(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_file())
 }
 
-/// Returns the beginning of a regular file, or nothing.
+/// Returns the start of a regular file, or an empty string.
 pub(super) fn text(path: &Path) -> String {
     let mut bytes = Vec::new();
     if is_regular(path) {
@@ -209,7 +211,7 @@ pub(super) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     entries.map(|entry| entry.path())
 }
 
-/// Returns the last part of a path, or nothing if it is not UTF-8.
+/// Returns the file name, or an empty string if it is missing or not UTF-8.
 pub(super) fn name(path: &Path) -> &str {
     path.file_name()
         .and_then(|name| name.to_str())

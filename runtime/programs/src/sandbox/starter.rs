@@ -1,7 +1,7 @@
-//! Starter: a thread that is held to a filter of system calls, and starts others.
+//! The starter: a thread with a seccomp filter that spawns the threads which start programs.
 //!
-//! They inherit the filter. To load one takes the kernel half a millisecond, in which no other thread of the process can be
-//! started or signalled. The filter is the same for every program, so it is loaded once.
+//! They inherit its filter. Loading a filter takes the kernel half a millisecond, during which no other thread of the
+//! process can be started or signaled. The filter is the same for many programs, so it is loaded only once.
 
 use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -9,30 +9,29 @@ use std::thread;
 
 use seccompiler::BpfProgram;
 
-/// Bytes of the stack of a thread that starts one program.
+/// The stack size of a thread that starts one program.
 const STACK_BYTES: usize = 256 * 1024;
 
-/// Most programs in the queue for a thread; one more waits for a place there.
+/// Maximum number of programs queued for a thread. Further ones block until there is capacity.
 const QUEUE: usize = 64;
 
-/// What a thread does.
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Starts threads that are held to a filter. Its own thread ends when this is dropped.
+/// Spawns threads that inherit a seccomp filter. Its own thread exits when this is dropped.
 pub(super) struct Starter {
     works: SyncSender<Work>,
     is_filtered: bool,
 }
 
 impl Starter {
-    /// With these filters, loaded in this order.
+    /// Starts the thread and loads `filters` in order.
     pub(super) fn new(filters: Vec<BpfProgram>) -> io::Result<Self> {
         let (works, coming) = sync_channel::<Work>(QUEUE);
         let (ready, readiness) = sync_channel(1);
         let starter = thread::Builder::new().name("starter".to_owned());
         starter.spawn(move || {
             let mut filters = filters.iter();
-            // A kernel without filters is one that holds less, as one without Landlock is.
+            // A kernel without seccomp is not an error. It only enforces less, like one without Landlock.
             let is_filtered = filters.all(|filter| seccompiler::apply_filter(filter).is_ok());
             if ready.send(is_filtered).is_ok() {
                 coming.into_iter().for_each(start);
@@ -42,21 +41,20 @@ impl Starter {
         Ok(Self { works, is_filtered })
     }
 
-    /// Whether its threads are held to the filters.
     pub(super) const fn is_filtered(&self) -> bool {
         self.is_filtered
     }
 
-    /// Does this on a thread of its own. Where none can be started, it is dropped.
+    /// Runs `work` on a new thread, or drops it if no thread can be started.
     pub(super) fn run(&self, work: Work) {
-        // What is not taken is dropped as well.
+        // If the starter thread is gone, the work is dropped too.
         let _ = self.works.send(work);
     }
 }
 
 /// Runs the work on a new thread, which inherits the filters of this one.
 pub(super) fn start(work: Work) {
-    // It stays in the program's confinement and becomes its insider.
+    // The thread stays in the program's sandbox and becomes its `Insider`.
     let insider = thread::Builder::new().name("insider".to_owned());
     if let Err(error) = insider.stack_size(STACK_BYTES).spawn(work) {
         tracing::warn!(%error, "failed to create a thread to start a program");

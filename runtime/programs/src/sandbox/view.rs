@@ -1,8 +1,9 @@
-//! The view of a workspace's program: a file system, processes and a network of its own, with the copy at the project's path.
+//! Views: private file system, process and network namespaces for a workspace's program, with the workspace copy
+//! mounted at the project's path.
 //!
-//! This module plans the view. A [launcher](super::launcher) creates the namespaces, and their [first process](init) makes the
-//! [mounts] and starts the program. Bubblewrap was rejected because it is a second program to install, and the versions of
-//! current distributions cannot mount overlays.
+//! This module plans the view. A [launcher](super::launcher) creates the namespaces, and their [first process](init)
+//! sets up the [mounts] and starts the program. Bubblewrap is not used, because it would be a second program to install
+//! and the versions in current distributions cannot mount overlays.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,8 +33,8 @@ const DEVICES: [&str; 6] = [
     "/dev/zero",
 ];
 
-/// Toolchains and dependencies that are installed outside a project: the project's manifest, the variable that names the
-/// directory, its default in the home directory, and the parts of it that hold no credentials.
+/// Toolchains and dependencies that are installed outside a project. Each entry has the project's manifest, the
+/// variable that names the directory, its default under the home directory, and the subpaths that hold no credentials.
 const STORES: [(&str, &str, &str, &[&str]); 5] = [
     (
         "Cargo.toml",
@@ -52,12 +53,12 @@ const STORES: [(&str, &str, &str, &[&str]); 5] = [
     ("pom.xml", "MAVEN_USER_HOME", ".m2", &["repository", "wrapper"]),
 ];
 
-/// What the launcher needs to know.
+/// The description of a view that is passed to the launcher.
 #[derive(Serialize, Deserialize)]
 struct Plan {
     view: View,
     may: Permits,
-    /// By their paths in the view, so that each follows those above it.
+    /// Keyed by the path in the view, so that parents are mounted before their children.
     mounts: BTreeMap<PathBuf, Mount>,
     /// The symbolic links that lead to mounts, with their targets.
     links: BTreeMap<PathBuf, PathBuf>,
@@ -66,16 +67,17 @@ struct Plan {
 
 #[derive(Serialize, Deserialize)]
 enum Mount {
-    /// The machine's file or directory of the same path.
+    /// The host's file or directory at the same path.
     ReadOnly,
     Writable(PathBuf),
     Project,
-    /// An empty directory that hides what is there.
+    /// An empty directory that hides the existing contents.
     Empty,
 }
 
 impl Sandbox {
-    /// Returns what starts a command in a view, and sets the variables that name places in it. `variable` reads this process's own.
+    /// Returns a spawner that runs `command` in a view, and sets the command's variables for paths in it. `variable`
+    /// looks up this process's environment.
     pub(crate) fn in_view(
         &self,
         view: &View,
@@ -108,7 +110,7 @@ impl Sandbox {
         {
             let source = view.state.join(PRIVATE).join(index.to_string());
             fs::create_dir_all(&source)?;
-            // An earlier command may have locked it.
+            // An earlier command may have removed its permissions.
             fs::set_permissions(
                 &source,
                 fs::Permissions::from_mode(if index == 0 { 0o700 } else { 0o1777 }),
@@ -119,7 +121,7 @@ impl Sandbox {
             mounts.insert(self.hidden.clone(), Mount::Empty);
         }
         mounts.insert(view.path.clone(), Mount::Project);
-        // The data directory is often in the project, where it should not appear without need.
+        // The data directory is often inside the project, so mount the bundle directory only if it has files.
         let mut current_dir = temporary.to_owned();
         if runtimes::entries(places.bundle).next().is_some() {
             current_dir = fs::canonicalize(places.bundle)?;
@@ -149,7 +151,8 @@ impl Sandbox {
         .spawner()
     }
 
-    /// Returns the places that a program in a view may read, as it names them, and its interpreters.
+    /// Returns the paths that a program in a view may read, without resolving symlinks, and its executables and
+    /// interpreters.
     fn readable(
         &self,
         view: &View,
@@ -166,7 +169,7 @@ impl Sandbox {
             let environments = runtimes::entries(&view.path).filter(|root| runtimes::is_environment(root));
             executables.extend(environments.map(|root| root.join("bin/python")));
             named.extend(inherited(&view.path));
-            // The project's own links could lead anywhere.
+            // Skip directories inside the project, whose symlinks could lead anywhere.
             for (folder, needs) in self
                 .linked
                 .iter()
@@ -224,7 +227,7 @@ impl Plan {
     }
 }
 
-/// Adds the symbolic links that are followed on the way to a path.
+/// Adds the symbolic links that are followed when resolving `path`.
 pub(super) fn add_links(path: &Path, links: &mut BTreeMap<PathBuf, PathBuf>) {
     for step in path.ancestors() {
         let Ok(target) = fs::read_link(step) else { continue };

@@ -32,7 +32,6 @@ type Boxed<'a> = Box<dyn Val + 'a>;
 pub(crate) struct Variables<'a>([Boxed<'a>; VARIABLES.len()]);
 
 impl<'a> Variables<'a> {
-    /// Converts the facts.
     pub(crate) fn of(facts: &CallFacts<'a>) -> Self {
         let text = |text: &'a str| Box::new(CelString::from(text)) as Boxed<'a>;
         let flag = |flag| Box::new(CelBool::from(flag)) as Boxed<'a>;
@@ -64,7 +63,7 @@ impl<'a> Variables<'a> {
     }
 }
 
-/// Converts to `int` where it fits, because that is the type of a literal such as `1`.
+/// Converts to `int` if the value fits, because that is the type of a literal such as `1`.
 fn count<'a>(count: u64) -> Boxed<'a> {
     match i64::try_from(count) {
         Ok(count) => Box::new(CelInt::from(count)),
@@ -84,7 +83,7 @@ fn json(value: &Value) -> Boxed<'_> {
         Value::Number(number) => match (number.as_u64(), number.as_i64()) {
             (Some(unsigned), _) => count(unsigned),
             (None, Some(negative)) => Box::new(CelInt::from(negative)),
-            // Every ordering of NaN fails, and so denies.
+            // Ordering a NaN always fails, which denies the call.
             (None, None) => Box::new(CelDouble::from(number.as_f64().unwrap_or(f64::NAN))),
         },
         Value::String(text) => Box::new(CelString::from(text.as_str())),

@@ -45,10 +45,10 @@ pub(super) const COMPARISONS: [(&str, &str, Function); 7] = [
     }),
 ];
 
-/// Bytes of a string that cost one step.
+/// Number of string bytes that cost one step.
 pub(super) const BYTES_PER_STEP: usize = 256;
 
-/// Steps that the rules of one file may take for one call.
+/// Maximum number of steps that the rules of one file may take for one call.
 const STEPS_MAX: usize = 250_000;
 
 /// Maximum length of a regular expression.
@@ -72,7 +72,8 @@ impl Fuel {
         Self(STEPS_MAX)
     }
 
-    /// Runs an evaluation on this fuel. Running out fails it, even if `||` or `exists` has absorbed the error.
+    /// Runs an evaluation that consumes this fuel. Running out fails it, even if `||` or `exists` has absorbed the
+    /// error.
     pub(super) fn burn(&mut self, evaluate: impl FnOnce() -> Result<bool, String>) -> Result<bool, String> {
         STEPS_LEFT.set(self.0);
         let result = evaluate();
@@ -94,7 +95,7 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// Returns its text if it has a class that is ASCII in other CEL engines, and Unicode here.
+    /// Returns the pattern's source if it has a character class that is ASCII in other CEL engines but Unicode here.
     pub(super) fn with_unicode_class(&self) -> Option<&str> {
         let source = self.regex.as_str();
         let has_class = source
@@ -246,7 +247,7 @@ fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Outcome<'b, 'v> {
     Ok(boolean(pattern.regex.is_match(text.inner())))
 }
 
-/// Returns the kind of a value, with all numbers as one.
+/// Returns the kind of a value, with all numeric types as one kind.
 fn family(value: &dyn Val) -> Kind {
     match value.get_type().kind() {
         Kind::Int | Kind::UInt => Kind::Double,

@@ -1,7 +1,7 @@
 //! Checks the names in a parsed expression, and rewrites it so that comparisons are strict and all work is metered.
 //!
-//! The interpreter has no cost limit of its own. Every operand that it may copy or scan is therefore wrapped in a call that charges
-//! for its size, and every comprehension pays for its iterations before it starts.
+//! The interpreter has no cost limit of its own. Every operand that it may copy or scan is therefore wrapped in a call
+//! that charges for its size, and every comprehension is charged for its iterations before it starts.
 
 use std::mem;
 
@@ -106,7 +106,8 @@ impl<'a> Rewriter<'a> {
 
     /// Visits a node whose value is copied or scanned.
     fn operand(&mut self, node: &mut IdedExpr) -> Result<(), String> {
-        // Literals have paid for their parts. The interpreter appends in place only to an accumulator (`@result`) that it can see.
+        // The parts of a literal are already charged. An accumulator (`@result`) stays unwrapped, because only then
+        // does the interpreter append to it in place.
         let is_paid = match &node.expr {
             Expr::Literal(_) | Expr::List(_) | Expr::Map(_) => true,
             Expr::Ident(name) => name.starts_with('@'),
@@ -142,7 +143,7 @@ impl<'a> Rewriter<'a> {
         ))
     }
 
-    /// Rejects a comparison of `effect` with a word that it can never be, which would silently disable a rule.
+    /// Rejects a comparison of `effect` with a string that is not an effect class, which would silently disable a rule.
     fn check_effect(&self, operands: &[IdedExpr]) -> Result<(), String> {
         let is_effect = |node: &IdedExpr| matches!(&node.expr, Expr::Ident(name) if name == "effect" && !self.is_bound(name));
         let values = operands.iter().flat_map(|operand| match &operand.expr {
@@ -234,7 +235,8 @@ impl<'a> Rewriter<'a> {
         self.visit(text)
     }
 
-    /// The initial value, loop condition and result come from the parser's macros, and have a constant cost.
+    /// Meters a comprehension. Its initial value, loop condition and result come from the parser's macros, and have a
+    /// constant cost.
     fn comprehension(&mut self, comprehension: &mut ComprehensionExpr) -> Result<(), String> {
         self.visit_wrapped(&mut comprehension.iter_range)?;
         let outer = self.bound.len();

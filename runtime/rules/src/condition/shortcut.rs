@@ -1,7 +1,8 @@
-//! Evaluates the most common conditions without the interpreter, which spends most of its time finding functions by name.
+//! A fast path that evaluates the most common conditions without the interpreter, which spends most of its time finding
+//! functions by name.
 //!
-//! It covers `&&`, `||`, `!`, comparisons and string tests on literals, variables and their fields. For any other expression, and
-//! for every error, it has no answer, and the interpreter evaluates the whole condition.
+//! It covers `&&`, `||`, `!`, comparisons and string tests on literals, variables and their fields. For any other
+//! expression, and for every error, it returns `None`, and the interpreter evaluates the whole condition.
 
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, Expr, operators};
@@ -11,7 +12,7 @@ use cel::common::value::{CowVal, Val};
 use super::facts::Variables;
 use super::functions::{COMPARISONS, USE, weigh};
 
-/// Returns whether a rewritten expression is true.
+/// Returns whether a rewritten expression is true, or `None` if it needs the interpreter.
 pub(super) fn holds<'a>(node: &'a IdedExpr, variables: &'a Variables<'a>) -> Option<bool> {
     let Expr::Call(CallExpr {
         func_name,

@@ -1,20 +1,20 @@
-//! The account of one scope: its limits, what it spent and what is set aside.
+//! The limits, spending and reservations of one job or task.
 //!
-//! A fact (an actual above its reservation, a line of the journal) must be booked even where it breaks a limit, and
-//! a wish must not. Both kinds of booking live here, so that the sums change in one place only. How far facts alone
-//! have carried the account beyond its limits is kept exactly in `beyond`; any further excess is a defect, and
-//! [`Account::excess`] finds it.
+//! An incurred cost, such as an overrun or a journaled amount, must be booked even if it exceeds a limit, whereas a new
+//! request must not. Both kinds of booking are here, so that the totals change in only one place. `beyond` tracks
+//! exactly how far incurred costs have pushed the account over its limits. Any further excess is a bug, which
+//! [`Account::excess`] detects.
 
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use serde::{Deserialize, Serialize};
 
-/// Limits and sums of one scope.
+/// The limits and totals of one job or task.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Account {
     limits: Limits,
     committed: Amount,
     reserved: Amount,
-    /// By how much facts carried `committed + reserved` above the limits, and it still is.
+    /// The amount by which incurred costs currently push `committed + reserved` over the limits.
     beyond: Amount,
 }
 
@@ -38,15 +38,15 @@ impl Account {
         self.reserved
     }
 
-    /// Replaces the limits. Where the sums are above the new ones, that is a fact from now on.
+    /// Replaces the limits. Any resulting excess counts as already incurred.
     pub(super) fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
         self.beyond = self.over();
     }
 
-    /// The first dimension in which `wish` takes something that is not left.
+    /// Returns the first dimension in which `wish` exceeds the remaining budget.
     ///
-    /// A dimension in which nothing is taken refuses nothing, also where it is used up already.
+    /// Dimensions in which `wish` is zero are ignored, even if they are exhausted.
     pub(super) fn lacks(&self, wish: &Amount) -> Option<Dimension> {
         Dimension::ALL.into_iter().find(|dimension| {
             let taken = wish.get(*dimension);
@@ -54,36 +54,36 @@ impl Account {
         })
     }
 
-    /// What is neither committed nor reserved; `None` where nothing limits it.
+    /// Returns the amount that is neither committed nor reserved, or `None` if the dimension is unlimited.
     pub(super) fn left(&self, dimension: Dimension) -> Option<u64> {
         self.limits.get(dimension).map(|_| self.room(dimension))
     }
 
-    /// Sets aside what [`Account::lacks`] found to be there.
+    /// Reserves an amount that has passed [`Account::lacks`].
     pub(super) fn reserve(&mut self, amount: Amount) {
         assert!(self.lacks(&amount).is_none(), "the room was checked before");
         self.reserved = self.reserved.plus(amount);
     }
 
-    /// Commits what [`Account::lacks`] found to be there.
+    /// Commits an amount that has passed [`Account::lacks`].
     pub(super) fn commit(&mut self, amount: Amount) {
         assert!(self.lacks(&amount).is_none(), "the room was checked before");
         self.committed = self.committed.plus(amount);
     }
 
-    /// Sets aside what the journal says is set aside, whatever the limits.
+    /// Restores a journaled reservation regardless of the limits.
     pub(super) fn adopt(&mut self, amount: Amount) {
         self.reserved = self.reserved.plus(amount);
         self.beyond = self.over();
     }
 
-    /// Commits what has happened, whatever the limits.
+    /// Commits an incurred cost regardless of the limits.
     pub(super) fn book(&mut self, amount: Amount) {
         self.committed = self.committed.plus(amount);
         self.beyond = self.over();
     }
 
-    /// Turns a reservation into what the step did cost.
+    /// Replaces a reservation with the step's actual cost.
     pub(super) fn settle(&mut self, reserved: Amount, actual: Amount) {
         self.reserved = self.reserved.minus(reserved);
         self.committed = self.committed.plus(actual);
@@ -91,13 +91,12 @@ impl Account {
         self.beyond = least(excused, self.over());
     }
 
-    /// Gives a reservation back.
     pub(super) fn release(&mut self, reserved: Amount) {
         self.reserved = self.reserved.minus(reserved);
         self.beyond = least(self.beyond, self.over());
     }
 
-    /// The first dimension above its limit by more than facts explain.
+    /// Returns the first dimension that exceeds its limit by more than incurred costs explain.
     pub(super) fn excess(&self) -> Option<Dimension> {
         let over = self.over();
         Dimension::ALL
@@ -105,7 +104,7 @@ impl Account {
             .find(|dimension| over.get(*dimension) > self.beyond.get(*dimension))
     }
 
-    /// This account with other sums that nothing explains: damage, for tests.
+    /// Returns a copy with arbitrary totals, to simulate corruption in tests.
     #[cfg(test)]
     pub(super) fn with_sums(&self, committed: Amount, reserved: Amount) -> Self {
         Self {
@@ -115,7 +114,7 @@ impl Account {
         }
     }
 
-    /// What can still be taken, measured without overflow even where there is no limit.
+    /// Returns the remaining budget, treating no limit as `u64::MAX` so that totals cannot overflow.
     fn room(&self, dimension: Dimension) -> u64 {
         let taken = self
             .committed
@@ -127,13 +126,13 @@ impl Account {
             .saturating_sub(taken)
     }
 
-    /// How far the sums stand above the limits.
+    /// Returns the amount by which the totals exceed the limits.
     fn over(&self) -> Amount {
         self.committed.plus(self.reserved).minus(ceiling(&self.limits))
     }
 }
 
-/// The limits as an amount; a dimension without one goes up to the largest number.
+/// Converts limits to an amount, using `u64::MAX` for unlimited dimensions.
 fn ceiling(limits: &Limits) -> Amount {
     let bound = |dimension| limits.get(dimension).unwrap_or(u64::MAX);
     Amount {
@@ -148,17 +147,17 @@ fn ceiling(limits: &Limits) -> Amount {
     }
 }
 
-/// What can be added without an overflow.
+/// Returns the largest amount that can be added to `sum` without overflow.
 pub(super) fn headroom(sum: Amount) -> Amount {
     ceiling(&Limits::default()).minus(sum)
 }
 
-/// The smaller count in each dimension.
+/// Returns the minimum in each dimension.
 pub(super) fn least(left: Amount, right: Amount) -> Amount {
     left.minus(left.minus(right))
 }
 
-/// The larger bound in each dimension that has one; a dimension without a bound stays without.
+/// Returns the higher limit in each dimension. A dimension that is unlimited in `current` stays unlimited.
 pub(super) fn raised(current: &Limits, given: &Limits) -> Limits {
     Limits {
         tokens_in: raised_bound(current.tokens_in, given.tokens_in),

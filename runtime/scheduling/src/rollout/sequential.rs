@@ -1,13 +1,14 @@
-//! A sequential test of whether the candidate's jobs do more harm, valid at every moment without a fixed sample size.
+//! An anytime-valid sequential test of whether the candidate's jobs do more harm. It needs no fixed sample size.
 //!
-//! A bettor stakes on each job that harm above the mean comes from the candidate. If the versions are equal, the harm of a job is
-//! independent of its draw, so the bet is fair whatever the traffic does. By Ville's inequality, its wealth then ever reaches
-//! `k` times the start with a probability of at most `1/k`. The best stake is unknown, so the wealth is split among several.
+//! For each job, the test bets that above-average harm comes from the candidate. If the versions are equal, a job's
+//! harm is independent of its assignment, so the bet is fair for any traffic. By Ville's inequality, the wealth then
+//! ever reaches `k` times its initial value with a probability of at most `1/k`. The best stake is unknown, so the
+//! wealth is split among several.
 
 use serde::{Deserialize, Serialize};
 
 const STAKES: [f64; 4] = [1.0, 2.0, 4.0, 8.0];
-/// The share of its wealth that a bettor risks on one job, at most.
+/// The maximum fraction of the wealth that is risked on one job.
 const RISK_MAX: f64 = 0.75;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -18,7 +19,7 @@ pub(super) struct Test {
 }
 
 impl Test {
-    /// Adds a job with a harm from 0 to 1. `share` was its chance of running on the candidate.
+    /// Adds a job with a harm from 0 to 1. `share` was its probability of running on the candidate.
     pub(super) fn observe(&mut self, harm: f64, is_candidate: bool, share: f64) {
         let mean = (self.harm + 0.1) / (self.jobs + 1) as f64;
         let gain = (f64::from(u8::from(is_candidate)) - share) * (harm - mean);
@@ -30,7 +31,7 @@ impl Test {
         self.harm += harm;
     }
 
-    /// Returns the wealth, as a multiple of the start.
+    /// Returns the wealth as a multiple of its initial value.
     pub(super) fn evidence(&self) -> f64 {
         self.log_wealth.iter().map(|wealth| wealth.exp()).sum::<f64>() / STAKES.len() as f64
     }

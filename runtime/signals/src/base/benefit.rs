@@ -1,4 +1,4 @@
-//! Counts scored runs in tallies, and reports from them whether the knowledge pays.
+//! Tallies scored runs, and reports the benefit of the knowledge against the control group.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -17,10 +17,10 @@ use crate::beliefs::comparison::{self, Sample, Stratum};
 use crate::facts::fact::{Fact, Other, ScopeId, TALLY_KIND};
 use crate::facts::tally::{GroupSums, RunSums, ScoredRun, Tally};
 
-/// Most periods of a report.
+/// Maximum number of periods in a report.
 const PERIODS_MAX: u64 = 12;
 
-/// Most kinds whose periods are reported.
+/// Maximum number of kinds that are reported by period.
 const KINDS_WITH_PERIODS_MAX: usize = 100;
 
 /// The control share to suggest while the gain is unclear.
@@ -36,7 +36,7 @@ struct TallyRow {
 }
 
 impl KnowledgeBase {
-    /// Reports the tallies of all tenants in this base, without those of nodes that `tenant` distrusts.
+    /// Reports the benefit from the tallies of all tenants in this base, excluding nodes that `tenant` distrusts.
     pub fn benefit(&self, tenant: u128, now: u64) -> Benefit {
         let mut by_kind: Vec<_> = rows_by_kind(&self.held, tenant, now).into_iter().collect();
         by_kind.sort_by_cached_key(|(_, rows)| Reverse(sum(rows).runs()));
@@ -63,7 +63,7 @@ impl KnowledgeBase {
     }
 }
 
-/// Returns what an outcome adds to a tally. An agent's own report adds nothing.
+/// Returns an outcome's contribution to a tally, or `None` for an agent's own report.
 pub(super) fn scored(receipt: &Receipt, outcome: &Outcome, counted: u64) -> Option<ScoredRun> {
     let lessons = receipt
         .exposures

@@ -1,7 +1,7 @@
 //! Track records of the options that are chosen when a job is submitted, such as its shape.
 //!
-//! They are measures, like the tokens of a routed model: they fade, merge and travel as evidence does, but belong to no signal, so
-//! no agent is shown them and they move no baseline.
+//! They are stored as measurements, like the token counts of a routed model. They decay, merge and replicate like
+//! evidence, but belong to no signal, so they are never shown to an agent and affect no baseline.
 
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::job::choice::TrackRecord;
@@ -17,7 +17,7 @@ use crate::facts::fixed;
 
 const SUCCESS: &str = "success";
 
-/// Records the outcome and the tokens of a job that took an option.
+/// Records the outcome and the token usage of a job that used an option.
 pub(super) fn measure(held: &mut Holdings, option: SignalId, run: &RunReport, now: u64) -> Vec<Fact> {
     let Some((outcome, spent)) = credit::surest(&run.outcomes).zip(run.spent) else {
         return Vec::new();

@@ -1,15 +1,14 @@
-//! Choosing: what a run is shown.
+//! Selection of the signals that a run is shown.
 //!
-//! Everything random in it is drawn from what the task is and from what was known, so a choice can be made again and
-//! argued about, and a job that is run again on equal knowledge is the same job. An action is shown when a draw from its
-//! posterior is above zero, and a few slots go to actions that hardly any run has tried. [`lessons`] fill the remaining room. A few
-//! chosen signals are withheld to measure them, and a few runs are shown nothing at all.
+//! All sampling is seeded by the task and the knowledge, so a choice is reproducible, and a job that is rerun on equal
+//! knowledge makes the same choices. An action is shown if a sample from its posterior is above zero (Thompson
+//! sampling), and a few slots explore rarely tried actions. [`lessons`] fill the remaining capacity. A few selected
+//! signals are withheld to measure their effect, and the control group is shown nothing.
 //!
-//! Ways of working that a bundle lists are no advice that a run could do without, but alternatives: each run works in one
-//! of them, that of the largest draw (see [`way`]). So they are held neither to a gain above zero nor to what they do for
-//! other kinds of tasks, no slot is kept to try them, and none is withheld; only the control arm goes without. Rejected: to
-//! treat them as advice. On recorded outcomes of real models that lost twice as many successes as choosing by the kind of
-//! task alone.
+//! The strategies that a bundle lists are alternatives, not optional advice: each run outside the control group uses
+//! the one with the largest sample (see [`way`]). So a strategy needs no positive gain, is not judged by its results on
+//! other kinds of tasks, gets no exploration slot and is never withheld. On recorded outcomes of real models, treating
+//! strategies as advice lost twice as many successes as choosing by the kind of task alone.
 
 use std::cell::LazyCell;
 use std::cmp::Ordering;
@@ -39,19 +38,19 @@ use lessons::LessonSelector;
 
 mod lessons;
 
-/// Runs below which a signal counts as little shown.
+/// A signal with fewer runs than this counts as novel.
 pub(super) const NOVEL_RUNS: f64 = 8.0;
 
-/// Tasks of one plan node, on average, that try a signal of which little is known.
+/// The expected number of tasks per plan node that try a novel signal.
 const TRIES_PER_NODE: f64 = 2.0;
 
-/// Least trust, Q16.16, in the author of a signal that gets a slot without having earned it.
+/// Minimum trust (Q16.16) in a signal's author for the signal to get an exploration slot.
 const AUTHOR_TRUST_MIN: i64 = fixed::ONE / 2;
 
-/// Standard deviations above its mean up to which a signal is given the benefit of the doubt.
+/// A signal is explored only if its mean gain plus this many standard deviations is positive.
 const BENEFIT_OF_DOUBT: f64 = 1.28;
 
-/// What a run is shown, and with what it is made.
+/// The signals and the model chosen for a run.
 pub(super) struct Decided {
     pub(super) bundle: BundleClass,
     pub(super) exposures: Vec<Exposure>,
@@ -59,21 +58,22 @@ pub(super) struct Decided {
     pub(super) routed: Option<Routed>,
 }
 
-/// A choice: every candidate, and those that were taken, in the order in which they are shown.
+/// The candidates of a recall and the selection among them. `considered` and `signals` are parallel, and `taken`
+/// indexes them in the order shown.
 pub(super) struct Choice {
     pub(super) arm: Arm,
     pub(super) considered: Vec<Considered>,
     pub(super) taken: Vec<usize>,
     pub(super) signals: Vec<Arc<Signal>>,
-    /// Those of the taken that got a slot without having earned it.
+    /// The selected candidates that got an exploration slot.
     novel: BTreeSet<usize>,
-    /// The ways in which the run works, until everything else is taken.
+    /// The selected strategies. They are moved to the front of the selection once it is complete.
     ways: Vec<usize>,
-    /// The lessons among those taken.
+    /// The selected lessons.
     lessons: Vec<Selection>,
 }
 
-/// A candidate that was selected, with what its receipt records.
+/// A selected candidate, with the values that the receipt records for it.
 #[derive(Clone, Copy)]
 struct Selection {
     place: usize,
@@ -82,7 +82,7 @@ struct Selection {
     credit: Option<f64>,
 }
 
-/// The room that is left in a prompt.
+/// The remaining capacity of a prompt.
 struct Room {
     tokens: u32,
     slots: u32,
@@ -100,13 +100,13 @@ impl Room {
 }
 
 impl Choice {
-    /// Whether two candidates cannot both be shown.
+    /// Whether two candidates are mutually exclusive.
     fn excludes(&self, one: usize, other: usize) -> bool {
         let schema = exclusive_schema(&self.signals[one]);
         schema.is_some() && schema == exclusive_schema(&self.signals[other])
     }
 
-    /// Takes the ways in which the run works, one of each kind that its bundle lists: those of the largest draws.
+    /// Selects the strategy with the largest sample for each schema that the run's bundle lists.
     fn follow(&mut self, ask: &RecallRequest) {
         let mut best: BTreeMap<&str, usize> = BTreeMap::new();
         for (place, signal) in self.signals.iter().enumerate() {
@@ -127,16 +127,16 @@ impl Choice {
     }
 }
 
-/// Chooses for a run of one tenant, and changes nothing.
+/// Makes the read-only selection for one tenant's run.
 pub(super) struct Chooser<'a> {
     pub(super) held: &'a Holdings,
-    /// What the tenant's node thinks of the facts; nothing where it has not looked yet.
+    /// The tenant's beliefs, or `None` if they have not been computed yet.
     pub(super) view: Option<&'a BeliefCache>,
     pub(super) trials: &'a Trials,
 }
 
 impl Chooser<'_> {
-    /// Decides what a run is shown, and with which model it is made; changes nothing. The tenant's view must be there.
+    /// Chooses the signals and the model for a run. The tenant's view must have been computed.
     pub(super) fn decide(
         &self,
         asked: &RecallRequest,
@@ -156,7 +156,7 @@ impl Chooser<'_> {
         }
     }
 
-    /// Returns whether the run is one of those that are shown nothing.
+    /// Assigns the run to the control or the treated group.
     fn arm(&self, ask: &RecallRequest) -> Arm {
         let cells = self.held.replica.scope_cells(ScopeId::of(&ask.scope));
         let tenant = Origin::tenant_number(&ask.tenant);
@@ -175,7 +175,7 @@ impl Chooser<'_> {
         }
     }
 
-    /// The model of a run that is routed. The control arm takes the usual one, to compare with.
+    /// Routes the run to a model. Returns `None` for the control group, which uses the default model as the baseline.
     fn routed(&self, ask: &RecallRequest, now: u64, banned: &BTreeSet<SignalId>) -> Option<Routed> {
         let view = self.view?;
         let is_treated = self.arm(ask) == Arm::Treated;
@@ -184,7 +184,7 @@ impl Chooser<'_> {
             .filter(|_| is_treated)
     }
 
-    /// Makes the choice and changes nothing. The tenant's view must be there.
+    /// Selects the signals for a run. The tenant's view must have been computed.
     pub(super) fn choose(
         &self,
         ask: &RecallRequest,
@@ -209,7 +209,7 @@ impl Chooser<'_> {
         let query = self.query(ask, vector, &tenants);
         let mut matches = Vec::new();
         for (id, relevance) in self.candidates(ask, query, view) {
-            // A way of working that the bundle lists no more can be followed by no run.
+            // No run can follow a strategy that the bundle no longer lists.
             let signal = self.held.replica.signal(id);
             let Some(signal) = signal.filter(|signal| ask.lists(signal) != Some(false)) else {
                 continue;
@@ -275,8 +275,9 @@ impl Chooser<'_> {
         choice
     }
 
-    /// Returns the signals that fit a task's own text, and at half their relevance those that fit only its goal and instructions.
-    /// An answer must fit the former. So must an objection once others have recurred, since it then distracts from their notes.
+    /// Returns the signals that match the task-specific text and, at half their relevance, those matching only the goal
+    /// and instructions. An answer must match the task-specific text. So must an objection once other objections have
+    /// become standing notes, since it would distract from them.
     fn candidates(
         &self,
         ask: &RecallRequest,
@@ -336,7 +337,8 @@ impl Chooser<'_> {
         }
     }
 
-    /// Draws the listed ways of working anew, by what each of them has come to; told as gains like all other draws.
+    /// Resamples the listed strategies from their success rates. Subtracts the scope's baseline, so that the samples
+    /// are gains like all others.
     fn draw_ways(&self, ask: &RecallRequest, choice: &mut Choice, reader: &ReadContext<'_>) {
         let reading = reader.of(&self.held.replica);
         let usual = Router::new(self.held, reader.view, reader.now).yield_of(&ask.scope);
@@ -347,7 +349,7 @@ impl Chooser<'_> {
         }
     }
 
-    /// What is known of a candidate, and whether it may be taken.
+    /// Evaluates a candidate: its posterior, its sampled gain and its preliminary verdict.
     fn consider(
         &self,
         ask: &RecallRequest,
@@ -363,7 +365,7 @@ impl Chooser<'_> {
             reader.now,
             &self.held.params,
         );
-        // What is worse than the others over all kinds of tasks may be the best way for this one.
+        // A strategy that is worse across all kinds of tasks may still be the best for this kind.
         let is_worse = matches!(status.reasons.first(), Some(Reason::Worsens(_)));
         let state = match status.state {
             SignalState::Quarantined if is_worse && ask.lists(signal) == Some(true) => SignalState::Probation,
@@ -393,15 +395,15 @@ impl Chooser<'_> {
         considered
     }
 
-    /// Why a candidate may not be taken at all.
+    /// Returns the verdict that rules a candidate out, if any.
     fn obstacle(&self, ask: &RecallRequest, signal: &Signal, known: &Considered) -> Option<Verdict> {
         match known.state {
             SignalState::Quarantined => return Some(Verdict::Quarantined),
             SignalState::Retired => return Some(Verdict::Retired),
             SignalState::Probation | SignalState::Active => {}
         }
-        // What came with the program has been read by people, and so have ways of working that a bundle lists; what
-        // agents have found or a person has contributed is tried out one run at a time.
+        // People have reviewed the built-in signals and the strategies that a bundle lists. Learned and contributed
+        // signals are tried by one run at a time.
         let is_listed = ask.lists(signal) == Some(true);
         let is_new = known.state == SignalState::Probation
             && known.runs < NOVEL_RUNS
@@ -412,9 +414,9 @@ impl Chooser<'_> {
             .then_some(Verdict::TriedElsewhere)
     }
 
-    /// How many runs are taken to have a new signal before them. Where the knowledge is read as it was, it does not
-    /// show who is under way, and who is must change nothing: the lot lets about [`TRIES_PER_NODE`] of the tasks beside
-    /// each other try it.
+    /// Returns the assumed number of other runs that are trying a new signal: 0 or 1. A recall from a snapshot must not
+    /// depend on which runs are in flight, so it samples instead, letting about [`TRIES_PER_NODE`] of the plan node's
+    /// tasks try the signal.
     fn waiting(&self, signal: SignalId, ask: &RecallRequest) -> usize {
         if ask.cut.is_none() {
             return usize::from(self.trials.is_taken(signal, ask.receipt_id));
@@ -423,7 +425,7 @@ impl Chooser<'_> {
         usize::from(chance(&[lot(ask).as_bytes(), b"seat", signal.as_bytes()]) >= share)
     }
 
-    /// Takes the best draws: of each kind of action one,  as many as fit.
+    /// Selects the candidates with the best samples while they fit, at most one per exclusive schema.
     fn fill(&self, ask: &RecallRequest, choice: &mut Choice) {
         let mut open: Vec<usize> = (0..choice.considered.len())
             .filter(|place| choice.considered[*place].verdict == Verdict::NoRoom)
@@ -443,7 +445,7 @@ impl Chooser<'_> {
         }
     }
 
-    /// Returns the room of a run beside its strategies.
+    /// Returns the prompt capacity that is left after the run's strategies.
     fn room(&self, ask: &RecallRequest, choice: &Choice) -> Room {
         let mut room = Room {
             tokens: ask.tokens_max.min(self.held.params.tokens_max),
@@ -456,14 +458,14 @@ impl Chooser<'_> {
         room
     }
 
-    /// Gives some slots to the least-shown signals that may be taken.
+    /// Gives some slots to the eligible signals with the fewest runs.
     fn try_novel(&self, ask: &RecallRequest, choice: &mut Choice, view: &BeliefCache) {
         let room = self.room(ask, choice);
         if room.slots == 0 || choice.considered.is_empty() {
             return;
         }
         let lot = lot(ask);
-        // A run without any good signal still has a slot in which something new can be tried.
+        // A run with no selected signal still has one slot for exploration.
         for slot in 0..choice.taken.len().max(1) {
             let parts: [&[u8]; 3] = [lot.as_bytes(), b"slot", &(slot as u64).to_le_bytes()];
             if chance(&parts) >= self.held.params.probation_share {
@@ -506,7 +508,7 @@ impl Chooser<'_> {
         }
     }
 
-    /// Fewer runs first; among equals the receipt decides, so that not all runs try the same one.
+    /// Orders by ascending run count. Ties are broken by the run's seed, so that runs do not all try the same signal.
     fn by_runs(ask: &RecallRequest, choice: &Choice, left: usize, right: usize) -> Ordering {
         let lot = |place: usize| {
             let signal = choice.signals[place].id;
@@ -520,7 +522,7 @@ impl Chooser<'_> {
             .then_with(|| lot(left).total_cmp(&lot(right)))
     }
 
-    /// Withholds some of those taken.
+    /// Withholds a random share of the selected signals, to measure their effect.
     fn withhold(&self, lot: Lot, choice: &mut Choice) {
         for place in &choice.taken {
             let known = &mut choice.considered[*place];
@@ -567,13 +569,13 @@ impl Chooser<'_> {
     }
 }
 
-/// Returns whether a task is a row. It has no snapshot, so its lot depends on its cells alone. Each run that goes without lessons
-/// must therefore change the next sample, or a recurring row would never get them.
+/// Returns whether a task is a table row. A row has no snapshot, so its seed depends only on its content. Each run
+/// without lessons must therefore change the next sample, or a recurring row would never get them.
 fn is_row(ask: &RecallRequest) -> bool {
     ask.cut.is_none() && ask.shared_text().is_some()
 }
 
-/// Returns whether a lesson is an answer to certain tasks, which says nothing about unlike ones.
+/// Returns whether a lesson gives the answer to specific tasks, and so does not apply to dissimilar ones.
 fn is_answer(signal: &Signal) -> bool {
     signal.body.text().and_then(hygiene::answer_of).is_some() || is_example(signal)
 }
@@ -585,7 +587,8 @@ fn is_example(signal: &Signal) -> bool {
         .is_some_and(|text| text.starts_with(EXAMPLE_PREFIX))
 }
 
-/// The kind of action of which a run follows only one. Guards are prohibitions: any number holds at once.
+/// Returns the schema of an action if a run can follow only one action of that schema. Guards are prohibitions, so any
+/// number of them can apply at once.
 fn exclusive_schema(signal: &Signal) -> Option<&str> {
     match &signal.body {
         SignalBody::Action { schema, .. } if schema != GUARD_SCHEMA && signal.polarity == Polarity::Do => {
@@ -595,7 +598,7 @@ fn exclusive_schema(signal: &Signal) -> Option<&str> {
     }
 }
 
-/// The larger score first; the smaller id among equals.
+/// Orders by descending sample, then by ascending ID.
 fn by_score(left: &Considered, right: &Considered) -> Ordering {
     right
         .draw

@@ -17,13 +17,14 @@ use crate::facts::dedup;
 use crate::facts::fact::{Fact, ScopeId, Sums};
 use crate::facts::replica::notes;
 
-/// Most lessons on one origin's list for a scope.
+/// Maximum number of lessons on one origin's shortlist for a scope.
 pub(super) const SHORTLIST_MAX: usize = 8;
 
-/// A lesson that is less likely to help leaves the list.
+/// A lesson leaves the shortlist if its probability of helping is below this.
 const PROMISING_FROM: f64 = 0.15;
 
-/// Lists a lesson if it is more promising than a listed one, and drops those that have failed.
+/// Adds a lesson to the shortlist if it ranks high enough, and drops lessons that have failed. Returns the new
+/// shortlist fact, if one was written.
 pub(super) fn nominate(held: &mut Holdings, view: &BeliefCache, lesson: SignalId, now: u64) -> Option<Fact> {
     let scope = ScopeId::of(&held.replica.signal(lesson)?.scope);
     let stored = held.replica.other(notes::shortlist(scope, &[]).id(), view.own());
@@ -56,8 +57,8 @@ pub(super) fn nominate(held: &mut Holdings, view: &BeliefCache, lesson: SignalId
 }
 
 impl KnowledgeBase {
-    /// Converts the evidence of lessons that were active in knowledge format 3, which showed them to every task of their kind,
-    /// into evidence as conventions. Returns the facts to store. It does so once for each tenant.
+    /// Migrates the evidence of lessons that were active in knowledge format 3, which showed them to every task of
+    /// their kind, to evidence as conventions. Runs once per tenant. Returns the facts to store.
     pub fn upgrade_conventions(&mut self, now: u64) -> Vec<Fact> {
         let held = &mut self.held;
         let marker = notes::shortlist(ScopeId::UNMATCHED, &[]);

@@ -1,4 +1,4 @@
-//! Records where a lesson comes from: the tasks that taught it, whether a checker saw them, and the lesson that it replaces.
+//! Lesson provenance: the tasks that taught a lesson, whether a checker saw them, and the lesson that it supersedes.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use crate::beliefs::{lifecycle, pins};
 use crate::facts::fact::{Fact, Other, Target, Why};
 use crate::facts::replica::notes::{self, TASK, TASK_BYTES_MAX};
 
-/// Most tasks of one lesson on one node. A further one replaces the oldest.
+/// Maximum number of tasks linked to one lesson on one node. A further task replaces the oldest.
 const TASKS_MAX: usize = 2048;
 
-/// Most successive versions of a lesson that are followed.
+/// Maximum length of the chain of edits that is followed from a lesson.
 const EDITS_MAX: usize = 256;
 
 impl Learner<'_> {
@@ -73,7 +73,8 @@ impl Learner<'_> {
 }
 
 impl KnowledgeBase {
-    /// Makes a lesson findable, for one tenant, by a masked task that taught it. Returns the facts to store.
+    /// Links a lesson to a masked task that taught it, so that the tenant's similar tasks find it. Returns the facts to
+    /// store.
     pub fn link_task(
         &mut self,
         lesson: SignalId,
@@ -85,7 +86,7 @@ impl KnowledgeBase {
         self.learner().link_task(lesson, tenant, job, task, now)
     }
 
-    /// Undoes [`Self::link_task`] of this node.
+    /// Removes a link that this node created with [`Self::link_task`].
     pub fn unlink_task(&mut self, lesson: SignalId, tenant: u128, task: &str, now: u64) -> Vec<Fact> {
         let own = self.held.origin(tenant);
         let link = self
@@ -109,7 +110,7 @@ impl KnowledgeBase {
             .count()
     }
 
-    /// Makes a lesson findable by the tasks of another.
+    /// Copies the task links of the lesson `from` to the lesson `to`.
     pub(super) fn inherit_tasks(
         &mut self,
         from: SignalId,
@@ -134,7 +135,7 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Withdraws the tasks that lessons on this node have inherited from erased ones, or whose originals were erased.
+    /// Withdraws this node's inherited task links whose source lesson or original link was erased.
     pub(super) fn erase_inherited_tasks(&mut self, now: u64) -> Vec<Fact> {
         let replica = &self.held.replica;
         let is_erased = |id| {
@@ -147,7 +148,7 @@ impl KnowledgeBase {
         {
             return Vec::new();
         }
-        // The place of a withdrawn task may hold another one by now.
+        // The key of a withdrawn link may have been reused for another task.
         let has_lost_original = |copy: &Other| {
             let first = notes::ids(&copy.key).next();
             first != copy.about && {
@@ -176,12 +177,12 @@ impl KnowledgeBase {
         )
     }
 
-    /// Returns whether a lesson has that limit.
+    /// Returns whether a lesson is marked by [`Self::mark_unchecked`].
     pub fn is_unchecked(&self, lesson: SignalId, tenant: u128) -> bool {
         notes::is_unchecked(&self.held.replica, lesson, tenant)
     }
 
-    /// Lifts that limit.
+    /// Undoes [`Self::mark_unchecked`].
     pub fn mark_checked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
         Vec::from_iter(self.learner().mark_checked(lesson, tenant, now))
     }
@@ -195,7 +196,8 @@ impl KnowledgeBase {
         })
     }
 
-    /// Rejects a correction in `scope` that would not reach all the tasks of the lesson that it retires, or would reach others.
+    /// Rejects a correction in `scope` unless it would reach the same tasks as the lesson `old` that it retires. Also
+    /// rejects it if `old` is pinned.
     pub fn check_correction(&self, old: SignalId, scope: &ScopePath, tenant: u128) -> Result<(), Refusal> {
         match self.held.replica.signal(old) {
             Some(lesson) if lesson.scope != *scope => Err(Refusal::because(format!(
@@ -218,7 +220,7 @@ impl KnowledgeBase {
         Ok(())
     }
 
-    /// Adds a lesson from a text file. An edit supersedes its parent, or what has replaced that since.
+    /// Adds a lesson from a text file. An edit supersedes its parent, or the parent's latest successor.
     pub(super) fn import_lesson(&mut self, lesson: &Contribution, now: u64) -> Result<Contributed, Refusal> {
         let Contribution {
             scope,
@@ -253,14 +255,16 @@ impl KnowledgeBase {
         }
         let mut taken = self.learner().contribute(lesson, now)?;
         if let Some(old) = current {
-            // The lesson stands even if it cannot replace the old one, as when its own text was revoked.
+            // The new lesson is added even if it cannot supersede the old one, for example because its text was
+            // revoked.
             let replaced = self.supersede(*old, taken.signal, *tenant, now);
             taken.facts.extend(replaced.unwrap_or_default());
         }
         Ok(taken)
     }
 
-    /// Retires `old` for a tenant while `new` is not revoked. The new lesson is found by the tasks of the old one.
+    /// Retires `old` for a tenant for as long as `new` is not revoked. The new lesson inherits the task links of the
+    /// old one.
     pub fn supersede(
         &mut self,
         old: SignalId,
@@ -300,7 +304,8 @@ impl KnowledgeBase {
         Ok(facts)
     }
 
-    /// Writes this node's aging notes on stored lessons again, and notes which old lessons were shown, so that none expires.
+    /// Rewrites this node's aging notes about stored lessons, and marks recently shown old lessons as in use, so that
+    /// neither expire.
     pub(super) fn renew_notes(&mut self, now: u64) -> Vec<Fact> {
         let held = &self.held;
         let is_recent = |note: &Other| !held.needs_renewal(note.at, now);

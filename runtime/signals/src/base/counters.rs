@@ -1,6 +1,7 @@
-//! Counts that are only reported: how often each lesson was shown, and what checked work has cost.
+//! Counters used only in reports: how often each lesson was shown, and the cost of checked work.
 //!
-//! They gather in memory, so that a run writes no fact for them. A crash loses those since the last [`KnowledgeBase::flush_counters`].
+//! They accumulate in memory, so that a run writes no fact for them. A crash loses the counts since the last
+//! [`KnowledgeBase::flush_counters`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ const COST_DAYS: u64 = 30;
 /// The cost of the treatment group and of the control group.
 type GroupCosts = [WorkCost; 2];
 
-/// The counts that are not in a fact yet, by tenant.
+/// The counts that have not been flushed to facts yet, by tenant.
 #[derive(Default)]
 pub(super) struct Counters {
     pub(super) showings: BTreeMap<(u128, SignalId), u64>,
@@ -33,7 +34,7 @@ impl KnowledgeBase {
         costs.or_default()[usize::from(arm == Arm::Control)].add(cost);
     }
 
-    /// Adds the gathered counts to this node's notes, and returns the facts to store.
+    /// Adds the pending counts to this node's notes, and returns the facts to store.
     pub fn flush_counters(&mut self, now: u64) -> Vec<Fact> {
         let Counters { showings, costs } = std::mem::take(&mut self.counters);
         let held = &mut self.held;

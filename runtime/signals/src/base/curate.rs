@@ -1,4 +1,4 @@
-//! Curation: pins, and lessons that are rewritten from others.
+//! Curation: pinning lessons and consolidating near duplicates.
 
 use std::collections::BTreeSet;
 
@@ -16,17 +16,15 @@ use crate::facts::dedup::near::says_the_same;
 use crate::facts::fact::{Alias, Fact};
 use crate::facts::lineage;
 
-/// The source of rewritten lessons.
+/// The source of consolidated lessons.
 const SOURCE: &str = "consolidation";
 
-/// Near duplicates, or one long lesson.
+/// A group of near-duplicate lessons that can be consolidated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mergeable {
-    /// Their scope.
     pub scope: ScopePath,
-    /// Their polarity.
     pub polarity: Polarity,
-    /// The lessons, by ID.
+    /// The lessons and their texts, sorted by ID.
     pub lessons: Vec<(SignalId, String)>,
 }
 
@@ -62,7 +60,7 @@ impl KnowledgeBase {
         )))
     }
 
-    /// Writes those pins of a tenant again that are older than a half-life, so that they do not expire.
+    /// Rewrites a tenant's pins that are older than one half-life, so that they do not expire.
     pub(super) fn renew_pins(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
         let age_max = self.held.params.slow_half_life_ms;
         let mut facts = Vec::new();
@@ -78,7 +76,8 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Returns a tenant's own lessons that say nearly the same. A lesson is merged once, and a merged one never.
+    /// Returns groups of a tenant's own lessons that are near duplicates. A lesson is consolidated at most once, and a
+    /// consolidated lesson is never consolidated again.
     pub fn mergeable(&self, tenant: u128, now: u64) -> Vec<Mergeable> {
         let replica = &self.held.replica;
         let view = self.held.view(tenant, now);
@@ -127,8 +126,8 @@ impl KnowledgeBase {
         groups
     }
 
-    /// Adds a lesson that restates others more briefly. It inherits no evidence. No run is shown both it and one of them, so it is
-    /// chosen over them only as far as it does better.
+    /// Adds a lesson that restates its `parents` more briefly. It inherits no evidence. No run is shown both it and a
+    /// parent, so it displaces them only if it scores better.
     pub fn merge(
         &mut self,
         tenant: u128,

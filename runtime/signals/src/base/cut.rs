@@ -1,13 +1,13 @@
-//! Snapshots: the knowledge as it was when a job started.
+//! Snapshots of the knowledge as of a job's start.
 //!
-//! Tasks finish in any order, and other jobs learn at the same time. A job is reproducible only if all its tasks read the same
-//! knowledge, also after a crash. A snapshot is therefore a pinned version of the replica (see [`History`]), and copies nothing.
-//! Revocations and observed harm apply at once, whatever the snapshot.
+//! Tasks finish in any order, and other jobs learn concurrently. A job is reproducible only if all its tasks read the
+//! same knowledge, even after a crash. A snapshot is therefore a pinned version of the replica (see
+//! [`History`](crate::facts::replica::History)), and copies nothing. Revocations and observed harm apply at once,
+//! regardless of the snapshot.
 //!
-//! Trust and pooling are estimates over all evidence ([`BeliefCache`]). With much evidence, successive snapshots share them as the
-//! live views do, and name the version that they came from, so that a restarted node computes the same ones.
-//!
-//! [`History`]: crate::facts::replica::History
+//! Trust and pooling are estimated from all evidence ([`BeliefCache`]). Once there is much evidence, successive
+//! snapshots share these estimates, as the live views do. Each records the version that its estimates came from, so
+//! that a restarted node computes the same ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,43 +29,43 @@ use crate::choice::retrieval::Vector;
 use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::replica::History;
 
-/// How long a snapshot is reused for new jobs while nothing is learned.
+/// Maximum time for which new jobs reuse a snapshot while nothing is learned.
 const REUSE_MS_MAX: u64 = 60 * 60 * 1000;
 
-/// Up to this many cells of evidence, every snapshot has estimates of its own.
+/// Up to this many evidence cells, every snapshot gets fresh estimates.
 const FRESH_CELLS_MAX: u64 = 128;
 
-/// Estimates are also recomputed once there is a change for every so many cells, which bounds their cost per change.
+/// Estimates are also recomputed after one change per this many cells, which limits their amortized cost.
 const CELLS_PER_CHANGE: u64 = 4;
 
-/// Most cached estimates per tenant; others are recomputed on demand.
+/// Maximum number of cached views per tenant. Others are recomputed on demand.
 const VIEWS_PER_TENANT_MAX: usize = 16;
 
-/// The version and time from which estimates are computed.
+/// The replica version and the time from which a snapshot's view is computed.
 type ViewSource = (u64, Timestamp);
 
 /// A job's snapshot of the knowledge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The reference in the job's journal.
+    /// The reference to this snapshot that the job's journal stores.
     pub cut: Cut,
     version: u64,
     view: ViewSource,
-    /// Digest of the built-in signals when it was taken. Part of the stored format.
+    /// Digest of the built-in signals when the snapshot was taken. Part of the stored format.
     builtins: Digest,
 }
 
-/// The newest snapshot. Its view's version stays pinned, so that the next snapshot can share it.
+/// The latest snapshot. The version of its view stays pinned, so that the next snapshot can share the view.
 #[derive(Clone, Copy)]
 struct Newest {
     snapshot: Snapshot,
     /// The replica's change counts at the snapshot.
     changes: (u64, u64),
-    /// The number of changes at its view's version.
+    /// The replica's change count at the version of the snapshot's view.
     view_changes: u64,
 }
 
-/// Cached state of snapshots.
+/// The latest snapshot, and the cached views of snapshots by tenant.
 #[derive(Default)]
 pub(super) struct Snapshots {
     newest: Option<Newest>,
@@ -116,13 +116,14 @@ impl KnowledgeBase {
         snapshot
     }
 
-    /// Keeps a stored snapshot readable. Built-in signals are not stored, so it is read with the current ones.
+    /// Pins a stored snapshot, so that it stays readable. Built-in signals are not stored, so it is read with the
+    /// current ones.
     pub fn pin(&mut self, snapshot: &Snapshot) {
         self.history().pin(snapshot.version);
         self.history().pin(snapshot.view.0);
     }
 
-    /// Releases a snapshot.
+    /// Unpins a snapshot.
     pub fn release(&mut self, snapshot: &Snapshot) {
         self.history().unpin(snapshot.version);
         self.unpin_view(snapshot.view);
@@ -160,7 +161,7 @@ impl KnowledgeBase {
         }
     }
 
-    /// Chooses what a run is shown by a snapshot. Signals that were revoked or have done harm since are left out.
+    /// Selects the signals for a run from a snapshot. Omits signals that have since been revoked or caused harm.
     pub fn recall_at(
         &mut self,
         snapshot: &Snapshot,
@@ -191,7 +192,7 @@ impl KnowledgeBase {
         }
     }
 
-    /// Stops recording changes for a snapshot that the next job would not share.
+    /// Drops the latest snapshot if the next job would not share it, so that changes are no longer logged for it.
     pub(super) fn expire_newest(&mut self, now: u64) {
         let changes = self.held.change_counts();
         let is_outdated = |newest: Newest| {
@@ -256,13 +257,13 @@ impl KnowledgeBase {
     }
 }
 
-/// Returns whether harm has ended a lesson's trial as a convention by now.
+/// Returns whether harm has ended a lesson's trial as a convention, by the live evidence.
 fn has_harmed_on_trial(held: &Holdings, view: &BeliefCache, lesson: SignalId) -> bool {
     held.replica.has_harm(lesson)
         && Contrast::of(&held.reading(view, view.at()), lesson, Role::Convention).incidents >= HARM_MAX
 }
 
-/// Returns whether a signal is revoked or has done harm by now.
+/// Returns whether a signal is revoked or has caused harm, by the live evidence.
 fn is_banned(held: &Holdings, view: Option<&BeliefCache>, signal: SignalId) -> bool {
     let has_harmed = |view: &BeliefCache| {
         let status = lifecycle::state(&held.replica, view, signal, view.at(), &held.params);

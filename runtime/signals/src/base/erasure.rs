@@ -1,8 +1,9 @@
-//! Removes what jobs or a tenant have taught.
+//! Erasure of the lessons and task texts that came from given jobs or from a tenant.
 //!
-//! A lesson that other work has taught too stays, without the erased work's tasks. Each node withdraws its own copies of these; if one
-//! belongs to a node that is gone, the lesson is evicted. A tombstone hides a text from all tenants and for good, so a lesson that is
-//! likely to be taught again, such as a right answer, is evicted instead.
+//! A lesson that other work has also taught is retained, without the erased work's tasks. Each node withdraws its own
+//! copies of these tasks. If a copy belongs to a node that is gone, the lesson is evicted. A tombstone hides a text
+//! permanently and from all tenants, so a lesson that is likely to be taught again, such as a right answer, is evicted
+//! instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,29 +19,29 @@ use crate::facts::fact::{Fact, Other, Target, Why};
 use crate::facts::lineage;
 use crate::facts::replica::notes::{self, ERASURE, EVICTION, TASK};
 
-/// The content of an eviction that is part of an erasure.
+/// The content of an eviction note that was written by an erasure.
 const ERASED: u8 = 2;
 
-/// The work whose lessons are erased. It must meet all conditions.
+/// Selects the work whose lessons are erased. All given conditions must hold.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Teachers {
-    /// Only this tenant's.
+    /// Only the work of this tenant.
     pub tenant: Option<TenantId>,
     /// Only these jobs.
     pub jobs: Option<BTreeSet<JobId>>,
-    /// Only what was stored up to this time, in milliseconds.
+    /// Only data stored up to this Unix time, in milliseconds.
     #[serde(default)]
     pub until: Option<u64>,
 }
 
-/// Erased signals, each with its tenant unless it is erased for all.
+/// Erased signals, each with its tenant, or with `None` if it is erased for all tenants.
 pub type ErasedSignals = BTreeSet<(SignalId, Option<u128>)>;
 
-/// Marks that change whenever a node erases tasks.
+/// Per-origin markers that change whenever a node erases tasks.
 pub type TaskErasures = BTreeSet<(Origin, Vec<u8>)>;
 
 impl Teachers {
-    /// Whether a receipt belongs to this work.
+    /// Whether a receipt belongs to the selected work.
     pub fn covers(&self, receipt: &Receipt) -> bool {
         self.tenant
             .as_ref()
@@ -78,7 +79,7 @@ impl KnowledgeBase {
             .map(|claim| &**claim)
     }
 
-    /// Returns the recalls of outside agents that have taught a lesson, by their job IDs, which have no time.
+    /// Returns the job IDs of the external agents' recalls that have taught a lesson. Such IDs have no timestamp.
     pub fn external_teachers(&self, tenant: Option<u128>) -> BTreeSet<JobId> {
         let claims = self
             .claims()
@@ -89,7 +90,7 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Returns the jobs of which a lesson or a task is stored.
+    /// Returns the jobs from which a lesson or a task is stored.
     pub fn teachers(&self) -> BTreeSet<JobId> {
         let tasks = self
             .held
@@ -100,12 +101,12 @@ impl KnowledgeBase {
         tasks.map(|(job, _)| job).chain(born).collect()
     }
 
-    /// Returns the work's claims of signals that no other work of their tenant has taught.
+    /// Returns the selected work's claims on signals that no other work of the same tenant has taught.
     fn claims_of(&self, teachers: &Teachers) -> Vec<&Signal> {
         let is_teacher = teachers.matcher();
         let replica = &self.held.replica;
         let tasks_of = |claim: &Signal| {
-            // The tasks of a lesson that it has superseded did not teach it.
+            // Tasks inherited from a superseded lesson did not teach this one.
             let links = notes::of(replica, TASK, claim.id, claim.author.tenant);
             let tasks = links
                 .filter(|note| note.key.starts_with(claim.id.as_bytes()))
@@ -114,7 +115,7 @@ impl KnowledgeBase {
                 .map(|(job, _)| is_teacher(claim.author, Some(job)))
                 .collect::<Vec<_>>()
         };
-        // The job in which it was born may have been erased while other work still taught it.
+        // The job that created the lesson may have been erased earlier, while other work still taught it.
         let is_own = |claim: &Signal| {
             is_teacher(claim.author, claim.born_in)
                 || claim.born_in.is_some() && tasks_of(claim).contains(&true)
@@ -131,13 +132,14 @@ impl KnowledgeBase {
         .collect()
     }
 
-    /// Returns the signals that this work alone has taught, and those that were made of them.
+    /// Returns the signals that only the selected work has taught, and their descendants.
     pub fn taught_by(&self, teachers: &Teachers) -> BTreeSet<SignalId> {
         let own: Vec<_> = self.claims_of(teachers).iter().map(|claim| claim.id).collect();
         lineage::descendants(&self.held.replica, &own)
     }
 
-    /// Erases them, and this node's copies of the work's tasks. Returns the facts to store.
+    /// Erases the signals that only the selected work has taught, and this node's copies of its tasks. Returns the
+    /// facts to store.
     pub fn erase(&mut self, teachers: &Teachers, now: u64) -> Vec<Fact> {
         let replica = &self.held.replica;
         let mut buried: BTreeMap<u128, Vec<SignalId>> = BTreeMap::new();
@@ -172,7 +174,7 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Withdraws those of these tasks that this node has stored.
+    /// Withdraws the task links in `tasks` that this node wrote.
     pub(super) fn erase_own_tasks(&mut self, mut tasks: Vec<(Origin, Other)>, now: u64) -> Vec<Fact> {
         tasks.retain(|(origin, _)| origin.node == self.held.node);
         let tenants: BTreeSet<u128> = tasks.iter().map(|(origin, _)| origin.tenant).collect();
@@ -192,7 +194,7 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Returns the mark of each origin's latest erasure of tasks.
+    /// Returns the marker of each origin's latest erasure of tasks.
     pub fn task_erasures(&self) -> TaskErasures {
         let marks = self.held.replica.others(ERASURE);
         marks
@@ -200,7 +202,8 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Evicts the lessons that still have a task of this work, after every live node has withdrawn its own.
+    /// Evicts the lessons that still link to a task of the selected work. Call this after every live node has withdrawn
+    /// its own links.
     pub fn erase_orphaned_tasks(&mut self, teachers: &Teachers, now: u64) -> Vec<Fact> {
         let tasks = self.tasks_of(teachers).into_iter();
         let lessons = tasks.filter_map(|(origin, note)| Some((origin.tenant, note.about?)));
@@ -244,7 +247,7 @@ impl KnowledgeBase {
             && !self.held.has(tenant, lesson)
     }
 
-    /// Returns the signals whose text no receipt may keep.
+    /// Returns the signals whose text must be removed from receipts.
     pub fn erased(&self) -> ErasedSignals {
         let replica = &self.held.replica;
         let buried = replica.tombs().filter_map(|tomb| match tomb.target {

@@ -1,4 +1,4 @@
-//! Makes room in a full kind by evicting its least useful learned lessons.
+//! Eviction of the least useful learned lessons from a full scope tree.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Signal;
@@ -9,12 +9,12 @@ use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::notes;
 
-/// One in this many lessons is evicted at once, because finding them reads the whole kind.
+/// One in this many lessons is evicted in a batch, because ranking them scans the whole scope tree.
 const BATCH_DIVISOR: usize = 500;
 
 impl Holdings {
-    /// Makes room for one more lesson of a tenant in a scope tree. Lessons that a person added or pinned stay, even beyond the
-    /// limit.
+    /// Frees capacity for one more lesson of a tenant in a scope tree. Lessons that a person added or pinned are
+    /// retained, even beyond the limit.
     pub(super) fn make_room(&mut self, tenant: u128, tree: ScopeId, now: u64) -> Vec<Fact> {
         if let Some(room @ 1..) = self.room.get_mut(&(tenant, tree)) {
             *room -= 1;
@@ -62,7 +62,8 @@ impl Holdings {
         fact
     }
 
-    /// Returns a lesson's successes less a quarter of its runs, in Q16.16, so that an unused one ranks above one that fails.
+    /// Returns a lesson's successes minus a quarter of its runs, in Q16.16, so that an unused lesson ranks above a
+    /// failing one.
     fn usefulness(&self, lesson: &Signal, tenant: u128, now: u64) -> i64 {
         if !self.is_in_use(lesson.id, tenant) {
             return i64::MIN;

@@ -1,4 +1,5 @@
-//! The runs of external agents. They are chosen for and credited like the runs of jobs, but their reporters are not the runtime.
+//! Recall and learning for external agents. Their runs are served and credited like a job's runs, but the outcomes come
+//! from callers instead of the runtime.
 
 use std::collections::BTreeMap;
 
@@ -24,27 +25,27 @@ use crate::facts::dedup::{canonical_args, signal_id};
 use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::fixed;
 
-/// The schema of the actions that stand for a caller's options.
+/// The schema of the actions that represent a caller's options.
 const OPTION: &str = "option";
 
-/// Most options of one tenant in one scope tree. A further one evicts the least used.
+/// Maximum number of options per tenant and scope tree. A further option evicts the least used one.
 const OPTIONS_MAX: usize = 256;
 
 /// An external agent's request, prepared for the knowledge base.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalRecall {
-    /// The request as a job would make it.
+    /// The equivalent request of a job's task.
     pub ask: RecallRequest,
-    /// The caller's options.
+    /// The options that the caller wants to choose between.
     pub options: Vec<String>,
     /// The caller's ID.
     pub caller: String,
-    /// What to store of the task with the receipt.
+    /// The excerpt of the task to store with the receipt.
     pub task: Option<TaskExcerpt>,
 }
 
 impl ExternalRecall {
-    /// Prepares a query. `random` names the receipt unless the query has an episode.
+    /// Prepares a query. The receipt ID is derived from the query's episode, or from `random` if it has none.
     pub fn new(query: RecallQuery, scope: ScopePath, tenant: TenantId, caller: &str, random: u128) -> Self {
         let random = random.to_le_bytes();
         let episode = query.episode.as_ref().map_or(&random[..], String::as_bytes);
@@ -92,7 +93,7 @@ pub struct LessonOrigin<'a> {
 }
 
 impl KnowledgeBase {
-    /// Adds the options that are new, and appends their facts.
+    /// Creates signals for the caller's new options, and appends the written facts to `facts`.
     pub fn add_options(
         &mut self,
         recall: &ExternalRecall,
@@ -137,7 +138,7 @@ impl KnowledgeBase {
         Ok(())
     }
 
-    /// Chooses lessons and one of the options, which must have been added.
+    /// Selects lessons and one of the options. The options must have been added with [`Self::add_options`].
     pub fn recall_external(&mut self, recall: ExternalRecall, vector: Option<&Vector>, now: u64) -> Receipt {
         let ExternalRecall {
             ask,
@@ -163,7 +164,7 @@ impl KnowledgeBase {
         receipt
     }
 
-    /// Returns a receipt's lessons with their current evidence, without those that were revoked since.
+    /// Returns a receipt's lessons with their current evidence, omitting any that have since been revoked.
     pub fn recalled(&mut self, receipt: &Receipt, now: u64) -> Recalled {
         let tenant = Origin::tenant_number(&receipt.tenant);
         self.views.refresh(&self.held, tenant, now);
@@ -201,7 +202,8 @@ impl KnowledgeBase {
         }
     }
 
-    /// Notes a checker's report. Returns whether it may count as evidence, and the facts that take back earlier reports, by receipt.
+    /// Screens a checker's report. Returns whether it may count as evidence, and the facts that retract earlier
+    /// reports, by receipt.
     pub fn screen(
         &mut self,
         receipt: &Receipt,
@@ -213,7 +215,7 @@ impl KnowledgeBase {
         let now = outcome.at.0;
         let tenant = Origin::tenant_number(&receipt.tenant);
         if receipt.arm == Arm::Control {
-            // It teaches nothing, and a caller cannot choose to be in the control group.
+            // A control run teaches nothing, and a caller cannot choose to be in the control group.
             return (
                 self.reporters.trusts(tenant, &receipt.scope, reporter),
                 Vec::new(),
@@ -244,7 +246,7 @@ impl KnowledgeBase {
         (is_admitted, facts.collect())
     }
 
-    /// Subtracts what is left of a counted report from this node's evidence.
+    /// Subtracts a counted report, after decay, from this node's evidence.
     fn retract(&mut self, tenant: u128, report: &Report, now: u64) -> Vec<Fact> {
         let mut credited = Holdings::open(Opening {
             node: self.held.node,
@@ -275,7 +277,7 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Adds a lesson, redacted, that the run or job `origin.2` taught. That run is no evidence for it.
+    /// Redacts and adds a lesson that the run or job `origin.2` taught. That run does not count as evidence for it.
     pub fn propose(
         &mut self,
         origin: LessonOrigin<'_>,

@@ -1,4 +1,4 @@
-//! Which guards are in force for a tenant, by what is known of each.
+//! Builds a tenant's guard book from the evidence for each guard.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,14 @@ use crate::beliefs::view::BeliefCache;
 use crate::choice::guard::{Entry, GuardBook, check};
 use crate::choice::outage::{LOST_CALLS, Outage};
 
-/// Sources of what a person of this node says; such a guard may go as far as the configuration lets it, at once.
+/// The sources that mark a guard as written by a person. On its own node, such a guard gets the strongest configured
+/// mode at once.
 const PERSONS: [&str; 2] = ["person", "operator"];
 
-/// The guards that are in force for a tenant, each as far as its evidence and `mode_max` let it go.
+/// Returns the guards in effect for a tenant, each in the strongest mode that its evidence and `mode_max` allow.
 ///
-/// An active one goes as far as `mode_max`. One on probation warns at most; only what a person has said on this very
-/// node goes all the way at once. What is quarantined, retired or revoked is left out. Outages count where guards may block.
+/// An active guard gets `mode_max`. A guard on probation at most warns, unless a person wrote it on this node.
+/// Quarantined, retired and revoked guards are omitted. Outages are included only if guards may block.
 pub(super) fn book(held: &Holdings, tenant: u128, mode_max: GuardMode, now: u64) -> GuardBook {
     let is_guard = |signal: &Signal| match &signal.body {
         SignalBody::Action { schema, .. } if schema == GUARD_SCHEMA => signal.polarity == Polarity::Avoid,
@@ -39,7 +40,8 @@ pub(super) fn book(held: &Holdings, tenant: u128, mode_max: GuardMode, now: u64)
     GuardBook::new(entries.collect())
 }
 
-/// A tool that gives no answer, where a node of this tenant says so that is believed. No agent can have said it.
+/// Returns the blocking entry for a tool outage, if a trusted node of this tenant has claimed it. Claims that came from
+/// a job are ignored, so an agent cannot report an outage.
 fn outage(held: &Holdings, signal: &Signal, found: Outage, view: &BeliefCache) -> Option<Entry> {
     let claims = held.replica.claims(signal.id).filter(|claim| {
         let is_ours = claim.author.tenant == view.own().tenant;
@@ -61,7 +63,7 @@ fn outage(held: &Holdings, signal: &Signal, found: Outage, view: &BeliefCache) -
     })
 }
 
-/// A guard as far as it goes; nothing where it is none or out of use.
+/// Returns a guard's entry with its effective mode, or `None` if the signal is not a valid guard or is out of use.
 fn entry(
     held: &Holdings,
     signal: &Signal,

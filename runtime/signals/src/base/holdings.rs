@@ -1,7 +1,7 @@
-//! What a node holds: its facts, one writer for each of its tenants, and what is kept beside them to find signals.
+//! A node's fact store: the replica, one writer per tenant, and the search indexes.
 //!
-//! Everything that is written here or arrives from elsewhere comes in through it, so that admission, the index, the search
-//! for near duplicates and the counts are the same for both.
+//! Local writes and remote facts both pass through it, so that admission, indexing, near-duplicate detection and
+//! counting are the same for both.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,56 +28,54 @@ pub(super) use search::indexed_signal;
 
 mod search;
 
-/// Something that every program of this version knows from the start; it has to prove itself like any other signal.
+/// A signal that ships with this version of anthill. It has to prove itself like any other signal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Builtin {
-    /// For which kind of task.
+    /// The kind of task that it applies to.
     pub scope: ScopePath,
-    /// Advice or warning.
+    /// Whether it is advice or a warning.
     pub polarity: Polarity,
-    /// What it says.
+    /// The lesson text or action.
     pub body: SignalBody,
-    /// For which tasks of the scope.
+    /// The condition that selects tasks within the scope.
     pub trigger: Trigger,
-    /// Where it comes from, for people.
+    /// A human-readable description of its source.
     pub source: String,
-    /// What was measured of it, by kind of task.
+    /// The shipped evidence for it, by kind of task.
     pub measured: Vec<Shipped>,
 }
 
-/// What a base is made of.
+/// The inputs for opening a knowledge base.
 #[derive(Debug, Clone, Default)]
 pub struct Opening {
-    /// The facts that were kept, in any order.
+    /// The stored facts, in any order.
     pub facts: Vec<Fact>,
-    /// The node's number; it is the node's in all origins, and never another node's.
+    /// This node's number, which is part of all its origins. It must differ from that of every other node.
     pub node: u64,
     /// The incarnation of an origin that has not written yet.
     pub inc: u32,
-    /// How far each stream of facts had come; without it a count that was used could be used again.
+    /// The stored version vector. Without it, a sequence number could be reused.
     pub versions: Versions,
-    /// What is known from the start.
     pub builtins: Vec<Builtin>,
-    /// The numbers.
     pub params: Params,
     /// Groups that this node's tenants have joined.
     pub groups: BTreeSet<u32>,
-    /// Milliseconds since 1970.
+    /// The current Unix time, in milliseconds.
     pub now: u64,
 }
 
-/// What was revoked.
+/// The result of a revocation.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Revoked {
-    /// The signals that are meant, in order of their ids.
+    /// The signals that the revocation names directly, sorted by ID.
     pub named: Vec<SignalId>,
-    /// Those and everything that was made of them, in order of their ids.
+    /// The named signals and all their descendants, sorted by ID.
     pub signals: Vec<SignalId>,
-    /// Facts to be kept and passed on.
+    /// The facts to persist and replicate.
     pub facts: Vec<Fact>,
 }
 
-/// What a node holds.
+/// A node's replica, with its writers and search indexes.
 pub(super) struct Holdings {
     pub(super) params: Params,
     pub(super) groups: BTreeSet<u32>,
@@ -85,20 +83,20 @@ pub(super) struct Holdings {
     pub(super) inc: u32,
     pub(super) replica: Replica,
     writers: BTreeMap<u128, Writer>,
-    /// The writers use no count up to this one.
+    /// Writers use only sequence numbers above this one.
     count: u64,
     search: Search,
-    /// The lessons that surely still fit, by tenant and scope tree.
+    /// A lower bound on the number of lessons that still fit, by tenant and scope tree.
     pub(super) room: BTreeMap<(u128, ScopeId), usize>,
     pub(super) builtin: BTreeSet<SignalId>,
     /// Digest of the built-in signals and their measurements.
     pub(super) builtin_digest: Digest,
-    /// What the program has measured of them.
+    /// The shipped evidence for the built-in signals.
     pub(super) shipped: BTreeMap<SignalId, Vec<Shipped>>,
 }
 
 impl Holdings {
-    /// Opens them over the facts that were kept.
+    /// Builds the store from the stored facts.
     pub(super) fn open(opening: Opening) -> Self {
         let Opening {
             facts,
@@ -170,7 +168,7 @@ impl Holdings {
         (changes + self.search.embeddings, removals)
     }
 
-    /// The readers on this node for these tenants.
+    /// Returns the audience that consists of these tenants on this node.
     pub(super) const fn audience<'a>(&'a self, tenants: &'a BTreeSet<u128>) -> Audience<'a> {
         Audience {
             node: self.node,
@@ -179,12 +177,12 @@ impl Holdings {
         }
     }
 
-    /// What a tenant's node thinks of the facts at a time.
+    /// Computes a tenant's beliefs at time `now`.
     pub(super) fn view(&self, tenant: u128, now: u64) -> BeliefCache {
         BeliefCache::of(&self.replica, self.origin(tenant), now, &self.params)
     }
 
-    /// Returns a reading of the facts for no particular bundle.
+    /// Returns an evidence reader for the default bundle class.
     pub(super) fn reading<'a>(&'a self, view: &'a BeliefCache, now: u64) -> Reading<'a> {
         ReadContext {
             view,
@@ -195,7 +193,8 @@ impl Holdings {
         .of(&self.replica)
     }
 
-    /// Returns the task of a run, or nothing if it is private and would travel with a lesson that another run has shared.
+    /// Returns a run's task text, or an empty string if the task is private and would be replicated with a lesson that
+    /// another run has shared.
     pub(super) fn linkable_task<'a>(&self, run: &'a Receipt, lesson: SignalId, share: Visibility) -> &'a str {
         let may_link =
             share != Visibility::Private || self.replica.claims(lesson).all(|claim| claim.share == share);
@@ -208,7 +207,7 @@ impl Holdings {
         writer.other(replica, note, now)
     }
 
-    /// Returns whether a fact of this time has used up a quarter of its life.
+    /// Returns whether a fact written at `at` has used up a quarter of its lifetime.
     pub(super) const fn needs_renewal(&self, at: u64, now: u64) -> bool {
         fixed::is_past(
             now.saturating_sub(at).saturating_mul(4),
@@ -226,7 +225,8 @@ impl Holdings {
         self.replica.is_dead(id) || notes::successor(&self.replica, id, tenant).is_some()
     }
 
-    /// Returns the ID of a signal: the one of knowledge format 3 if that stored this very text, or erased one that may have been it.
+    /// Returns the ID of a signal. This is its legacy ID of knowledge format 3 if exactly this text is stored under
+    /// that ID, or an erased text may have been this one.
     pub(super) fn id_of(&self, scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> SignalId {
         let exact = dedup::signal_id(scope, polarity, body);
         let legacy = dedup::legacy_id(scope, polarity, body);
@@ -237,7 +237,7 @@ impl Holdings {
         if is_legacy { legacy } else { exact }
     }
 
-    /// Facts that a reader who works for a tenant may have.
+    /// Returns the facts that may be shared with a reader who acts for `tenant`.
     pub(super) fn shared(&self, tenant: u128) -> Vec<Fact> {
         let tenants = BTreeSet::from([tenant]);
         let groups = BTreeSet::new();
@@ -252,7 +252,8 @@ impl Holdings {
         facts
     }
 
-    /// Removes every fact that a tenant of this node may not read. Its own and those shared with it remain.
+    /// Removes every fact that a tenant of this node may not read. The tenant's own facts and those shared with it
+    /// remain.
     pub(super) fn restrict(&mut self, tenant: u128) {
         let tenants = BTreeSet::from([tenant]);
         let groups = self.groups.clone();
@@ -293,7 +294,7 @@ impl Holdings {
         self.readmit();
     }
 
-    /// Takes in facts from elsewhere, whichever way they have come.
+    /// Merges remote facts, from gossip or from an import.
     pub(super) fn receive(&mut self, mut delta: Delta, now: u64) -> Received {
         let mut received = Received::default();
         let all = delta.facts.len();
@@ -335,8 +336,8 @@ impl Holdings {
         received
     }
 
-    /// Writes down which signals say nearly the same, where this node has proposed one of them: so each pair is written by
-    /// the nodes of its authors and not by the whole fleet.
+    /// Writes aliases for the near-duplicate pairs in which this node authored one of the signals. Each pair is thus
+    /// written by its authors' nodes, not by the whole fleet.
     fn pair(&mut self, near: Vec<Alias>, tenant: u128) -> Vec<Fact> {
         let is_own = |signal: SignalId| {
             let signal = self.replica.signal(signal);
@@ -354,12 +355,12 @@ impl Holdings {
         facts
     }
 
-    /// Numbers of the tenants for which this node has written, in order.
+    /// Returns the numbers of the tenants for which this node has written facts, in ascending order.
     pub(super) fn tenant_numbers(&self) -> impl Iterator<Item = u128> {
         self.writers.keys().copied()
     }
 
-    /// This node's origin for a tenant.
+    /// Returns this node's origin for a tenant.
     pub(super) const fn origin(&self, tenant: u128) -> Origin {
         Origin {
             tenant,
@@ -367,14 +368,14 @@ impl Holdings {
         }
     }
 
-    /// How far each stream of facts has come; to be kept with the facts.
+    /// Returns the version vector, which must be persisted with the facts.
     pub(super) fn versions(&self) -> Versions {
         let mut versions = self.replica.versions().clone();
         versions.retain(|stream, _| stream.origin != Origin::BUILTIN);
         versions
     }
 
-    /// Every fact but the built-in ones, each origin's in its own order: what is exported and what is kept.
+    /// Returns the facts to persist or export: all but the built-in ones, each origin's in write order.
     pub(super) fn facts(&self) -> Vec<Fact> {
         let mut facts: Vec<Fact> = self.replica.facts().collect();
         facts.retain(|fact| fact.origin() != Origin::BUILTIN);
@@ -382,7 +383,7 @@ impl Holdings {
         facts
     }
 
-    /// Whether a fact from elsewhere may be taken in at all.
+    /// Whether a remote fact is admissible at all.
     fn is_acceptable(&self, fact: &Fact) -> bool {
         let origin = fact.origin();
         if origin == Origin::BUILTIN {
@@ -397,7 +398,7 @@ impl Holdings {
         codec::check(fact).is_ok()
     }
 
-    /// Takes in the facts that were kept, without a new incarnation for this node's own.
+    /// Loads the stored facts. This node's own facts do not start a new incarnation here.
     fn restore(&mut self, facts: Vec<Fact>, versions: &Versions, now: u64) {
         let spans = versions.iter().map(|(stream, head)| Span {
             stream: *stream,
@@ -414,13 +415,14 @@ impl Holdings {
         }
     }
 
-    /// This node's origins that have written.
+    /// Returns this node's origins that have written facts.
     fn own_streams(&self) -> impl Iterator<Item = Origin> {
         let streams = self.replica.versions().into_keys().map(|stream| stream.origin);
         streams.filter(|origin| origin.node == self.node && *origin != Origin::BUILTIN)
     }
 
-    /// Sets a tombstone on an origin that has contradicted itself, in a tenant's name, unless one stands that says as much.
+    /// Writes a tombstone for an origin that has equivocated, on behalf of a tenant. Does nothing for this node's own
+    /// origins, or if an equally strong tombstone exists.
     pub(super) fn tombstone_equivocator(&mut self, origin: Origin, tenant: u128, now: u64) -> Option<Fact> {
         let target = Target::Origin(origin);
         let stands = self
@@ -439,7 +441,7 @@ impl Holdings {
         self.write_tombs(&[tomb], tenant).pop()
     }
 
-    /// Has the writers use no count up to this one.
+    /// Makes the writers use only sequence numbers above `count`.
     pub(super) fn write_beyond(&mut self, count: u64) {
         self.count = count;
         for writer in self.writers.values_mut() {
@@ -447,7 +449,8 @@ impl Holdings {
         }
     }
 
-    /// A fact of our own that we do not remember comes from a life whose end we have lost: the next one begins.
+    /// Starts a new incarnation if `seen`, the stamp of one of this node's own facts, is ahead of the writer. This
+    /// means that the node has lost its latest writes.
     fn bump_incarnation(&mut self, tenant: u128, seen: Stamp) {
         let (writer, _) = self.writer_for(tenant);
         if seen > writer.stamp {
@@ -458,7 +461,7 @@ impl Holdings {
         }
     }
 
-    /// The writer of a tenant's origin on this node, and the replica that it writes into.
+    /// Returns this node's writer for a tenant, and the replica that it writes to.
     pub(super) fn writer_for(&mut self, tenant: u128) -> (&mut Writer, &mut Replica) {
         let origin = self.origin(tenant);
         let inc = self.inc;
@@ -509,7 +512,7 @@ impl Holdings {
         self.replica.merge(fact, now);
     }
 
-    /// What a signal is expected to add in a scope; where nothing was ever seen of the scope, in the nearest above it.
+    /// Returns the posterior of a signal's gain in a scope, or in the nearest known ancestor if the scope is unknown.
     pub(super) fn posterior(
         &self,
         reader: &ReadContext<'_>,
@@ -525,7 +528,7 @@ impl Holdings {
         })
     }
 
-    /// The scope itself, or the nearest above it of which something was seen.
+    /// Returns the scope if it is known, or else its nearest known ancestor.
     pub(super) fn known_scope(&self, scope: &ScopePath) -> ScopeId {
         let known = scope
             .lineage()
@@ -534,8 +537,8 @@ impl Holdings {
         known.unwrap_or_else(|| ScopeId::of(scope))
     }
 
-    /// The paths of a scope and of those that it refines, where none of the tenant's nodes has written them yet. What
-    /// another tenant calls them is not there for this one.
+    /// Writes the paths of a scope and its ancestors, unless one of the tenant's nodes already has. Paths that another
+    /// tenant wrote are not visible to this one.
     pub(super) fn name_scopes(&mut self, tenant: u128, scope: &ScopePath) -> Vec<Fact> {
         let mut unnamed: Vec<ScopePath> = scope.lineage().collect();
         unnamed.retain(|path| !self.replica.is_named_for(ScopeId::of(path), tenant));
@@ -544,8 +547,8 @@ impl Holdings {
         facts.collect()
     }
 
-    /// Whether there is a signal for a tenant of this node: what another one keeps to itself is not there for it, nor what only
-    /// origins have said that are not believed any more. The node itself says nothing twice.
+    /// Whether a signal exists for a tenant of this node. Claims that are invisible to the tenant or come from revoked
+    /// origins do not count. This node's own claim counts even if it is revoked, so that it is never written twice.
     pub(super) fn has(&self, tenant: u128, signal: SignalId) -> bool {
         let tenants = BTreeSet::from([tenant]);
         let own = self.origin(tenant);
@@ -556,7 +559,7 @@ impl Holdings {
             .any(|claim| reader.sees(claim.author, claim.share) && counts(claim.author))
     }
 
-    /// What is shipped of a signal for a kind of task, or for the nearest kind above it.
+    /// Returns the shipped evidence of a signal for a scope, or for its nearest ancestor that has any.
     pub(super) fn shipped(&self, signal: SignalId, scope: &ScopePath) -> Option<&Shipped> {
         let measured = self.shipped.get(&signal)?;
         scope
@@ -564,13 +567,13 @@ impl Holdings {
             .find_map(|scope| measured.iter().find(|one| one.scope == scope))
     }
 
-    /// Everything that is shipped of a signal.
+    /// Returns all shipped evidence of a signal.
     pub(super) fn shipped_of(&self, signal: SignalId) -> &[Shipped] {
         self.shipped.get(&signal).map_or(&[], Vec::as_slice)
     }
 
-    /// Takes signals out of use for a tenant's fleet, with everything that was made of them. They stay readable for
-    /// the record; with [`Why::Erasure`] their content goes, too.
+    /// Revokes signals and everything derived from them, on all of a tenant's nodes. They stay readable for auditing,
+    /// unless [`Why::Erasure`] also deletes their content.
     pub(super) fn revoke(&mut self, what: &Revocation, why: Why, tenant: u128, now: u64) -> Revoked {
         let named = lineage::roots(&self.replica, what);
         let signals = lineage::reach(&self.replica, what).into_iter().collect();
@@ -582,7 +585,7 @@ impl Holdings {
         }
     }
 
-    /// Tombstones for what was made of dead signals and has come since.
+    /// Writes tombstones for descendants of revoked signals that arrived after the revocation.
     pub(super) fn write_overdue_tombs(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
         let tombs = lineage::overdue(&self.replica, self.origin(tenant), now);
         self.write_tombs(&tombs, tenant)
@@ -598,7 +601,8 @@ impl Holdings {
         facts
     }
 
-    /// Has no search find what these tombstones have erased, and the rest as those have said it who are still believed.
+    /// Updates the search index for these tombstones, so that it drops erased signals and uses only the claims of
+    /// unrevoked origins.
     fn follow<'a>(&mut self, tombs: impl IntoIterator<Item = &'a Tomb>) {
         let mut has_fallen = false;
         for tomb in tombs {
@@ -614,7 +618,7 @@ impl Holdings {
     }
 }
 
-/// Removes the entries that `keep` rejects; all are judged before the first is removed.
+/// Removes the entries that `keep` rejects. All entries are tested before the first is removed.
 fn remove_unless(replica: &mut Replica, keep: impl Fn(&Replica, Entry) -> bool) {
     let mut entries = replica.entries();
     entries.retain(|entry| !keep(replica, *entry));
@@ -623,7 +627,7 @@ fn remove_unless(replica: &mut Replica, keep: impl Fn(&Replica, Entry) -> bool) 
     }
 }
 
-/// About how many tokens a body takes: a quarter of its characters, and a few for its frame.
+/// Estimates the token count of a body: a quarter of its characters, plus a few tokens for the surrounding markup.
 pub(super) fn tokens(body: &SignalBody) -> u16 {
     let chars = match body {
         SignalBody::Text { text } => text.chars().count(),

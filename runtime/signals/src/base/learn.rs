@@ -1,7 +1,7 @@
-//! Learning: what the end of a run teaches, and what people and agents contribute.
+//! Learning from the outcomes of runs, and from signals that people and agents contribute.
 //!
-//! Weight moves by what users of a signal achieved, and only on the word of others than the run itself. A
-//! lesson proves nothing by the task that proposed it, and a strategy nothing by that task's job.
+//! A signal's evidence comes from the outcomes of the runs that used it, and never from a run's own report. The task
+//! that proposed a lesson is not evidence for it, and that task's whole job is not evidence for a strategy.
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
@@ -25,30 +25,30 @@ use crate::facts::dedup;
 use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::replica::ACTIONS_PER_TREE_MAX;
 
-/// Least score, in thousandths, of a run that may advise others.
+/// Minimum score, in thousandths, for a run to contribute advice.
 const ADVICE_SCORE_MIN: u16 = 500;
 
-/// The share of failed runs from which a kind keeps its accepted answers as examples.
+/// The failure rate at which a kind starts to store its accepted answers as examples.
 const OFTEN_REJECTED_FROM: f64 = 0.2;
 
-/// What the end of a run came to.
+/// The result of learning from a run's outcome.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Concluded {
-    /// Facts to be kept and passed on.
+    /// The facts to persist and replicate.
     pub facts: Vec<Fact>,
-    /// Signals that its proposals became, new or known.
+    /// The new or existing signals that the run's proposals became.
     pub signals: Vec<SignalId>,
-    /// Proposals that were refused, and why.
+    /// The reasons why other proposals were rejected.
     pub refused: Vec<Refusal>,
-    /// The baseline against which it was credited.
+    /// The baseline against which the run was credited.
     pub baseline: f64,
 }
 
-/// Why a signal is not taken in.
+/// The reason why a signal or an operation on one was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{detail}")]
 pub struct Refusal {
-    /// Which rule, and what would fit it.
+    /// The violated rule, and how to satisfy it.
     pub detail: String,
 }
 
@@ -66,39 +66,37 @@ impl From<hygiene::Rejection> for Refusal {
     }
 }
 
-/// A signal as it is contributed.
+/// A signal to add to the knowledge base.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contribution {
-    /// For which kind of task.
+    /// The kind of task that it applies to.
     pub scope: ScopePath,
-    /// What.
     pub proposal: Proposal,
-    /// Number of the tenant for which it is written.
+    /// The number of the tenant that contributes it.
     pub tenant: u128,
-    /// How far it may travel.
+    /// The audience that it may be shared with.
     pub share: Visibility,
-    /// The job that it was learned in; `None` where a person says it.
+    /// The job in which it was learned, or `None` if it did not come from a job.
     pub born_in: Option<JobId>,
-    /// With what it was learned.
+    /// The bundle class with which it was learned.
     pub bundle: BundleClass,
 }
 
-/// A signal that was taken in.
+/// The result of adding a signal.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Contributed {
-    /// Its id.
     pub signal: SignalId,
-    /// Whether no origin had said it before.
+    /// Whether the tenant did not have the signal before.
     pub is_new: bool,
-    /// Whether it was revoked or superseded: then no run is shown it.
+    /// Whether the signal is revoked or superseded, in which case no run is shown it.
     pub is_revoked: bool,
-    /// Known signals that say nearly the same; they count as one with it from now on.
+    /// The signal's known near duplicates, whose evidence is pooled with its own from now on.
     pub near: Vec<SignalId>,
-    /// Facts to be kept and passed on.
+    /// The facts to persist and replicate.
     pub facts: Vec<Fact>,
 }
 
-/// Takes in what a node learns, and what it is told.
+/// Applies outcomes and contributions to a node's fact store.
 pub(super) struct Learner<'a> {
     pub(super) held: &'a mut Holdings,
     pub(super) views: &'a mut Views,
@@ -106,7 +104,7 @@ pub(super) struct Learner<'a> {
 }
 
 impl Learner<'_> {
-    /// Takes in how a run ended. Who calls it makes sure that a receipt is concluded once.
+    /// Learns from the outcome of a run. The caller must report each receipt only once.
     pub(super) fn conclude(&mut self, conclusion: &RunReport, now: u64) -> Concluded {
         let receipt = &conclusion.receipt;
         let mut concluded = Concluded::default();
@@ -125,7 +123,7 @@ impl Learner<'_> {
         concluded
             .facts
             .extend(scored.and_then(|run| super::benefit::add(self.held, &run)));
-        // An agent's own word moves no weight, and no figure either.
+        // An agent's own report affects neither evidence nor measurements.
         if let Some(spent) = conclusion
             .spent
             .filter(|_| outcome.class != EvidenceClass::SelfReport)
@@ -146,8 +144,8 @@ impl Learner<'_> {
         concluded
     }
 
-    /// Writes a run down: what it leaves is cut to the regime that this node sees, and where a signal of it has broken,
-    /// this node votes for a new one. Returns the baseline.
+    /// Credits a run and returns its baseline. First discounts the affected cells to the regime that this node sees,
+    /// and afterwards votes for a new regime if one of the run's signals has drifted.
     fn settle(
         &mut self,
         tenant: u128,
@@ -194,7 +192,8 @@ impl Learner<'_> {
         baseline
     }
 
-    /// Records what a run says about the writer of its first lesson, about unchecked lessons and about possible conventions.
+    /// Credits the writer of the run's first lesson. After a good outcome, also marks lessons as checked and nominates
+    /// possible conventions.
     fn review_lessons(&mut self, view: &BeliefCache, run: &credit::Run<'_>, facts: &mut Vec<Fact>) {
         let tenant = view.own().tenant;
         let kind = self.held.reading(view, run.now).outcomes(run.scope);
@@ -226,7 +225,7 @@ impl Learner<'_> {
         }
     }
 
-    /// Seconds what others have voted for, as far as this node's facts say the same.
+    /// Seconds the votes of other nodes that this node's evidence confirms.
     pub(super) fn second(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
         let params = self.held.params.clone();
         let Some((expiry, view)) = self.views.take(tenant) else {
@@ -234,7 +233,8 @@ impl Learner<'_> {
         };
         let reader = ReadContext {
             view: &view,
-            // Whichever bundles the evidence is of, each is read as by a run of its own.
+            // A placeholder: the evidence of each bundle class is read separately, as a run of that class would read
+            // it.
             bundle: BundleClass::default(),
             now,
             params: &params,
@@ -246,7 +246,7 @@ impl Learner<'_> {
         facts
     }
 
-    /// Takes in what a run proposes.
+    /// Adds the signals that a run proposes.
     fn adopt(&mut self, conclusion: &RunReport, outcome: &Outcome, concluded: &mut Concluded, now: u64) {
         let receipt = &conclusion.receipt;
         let scores = conclusion.outcomes.iter().map(|outcome| outcome.score_milli);
@@ -261,7 +261,7 @@ impl Learner<'_> {
                 proposal.source = receipt.task_id.to_string();
             }
             if let SignalBody::Text { text } = &mut proposal.body {
-                // The runtime's quotations are cleaned, where an agent's own words would be refused.
+                // Text that the runtime quotes is sanitized, whereas an agent's own text would be rejected.
                 *text = if [ACCEPTED_SOURCE, CHECK_SOURCE, REPAIR_SOURCE, TOOL_SOURCE]
                     .contains(&proposal.source.as_str())
                 {
@@ -270,7 +270,8 @@ impl Learner<'_> {
                     crate::facts::redact::redact(text)
                 };
             }
-            // It is for every role that has the tool, and may come from an end user's task, which must not be stored.
+            // A tool lesson is for every role that has the tool. It may come from an end user's task, which must not be
+            // stored.
             let is_about_tool = proposal.source == TOOL_SOURCE;
             let root = receipt.scope.lineage().last().filter(|_| is_about_tool);
             let taken = may_propose(&proposal, outcome, best_score).and_then(|()| {
@@ -297,7 +298,7 @@ impl Learner<'_> {
                             .clone_into(&mut task);
                     }
                     let link = self.link_task(id, tenant, receipt.job_id, &task, now);
-                    // A task that is run again is no recurrence.
+                    // Rerunning a task does not count as a recurrence.
                     if is_about_tool || !link.is_empty() {
                         concluded
                             .facts
@@ -320,8 +321,8 @@ impl Learner<'_> {
         })
     }
 
-    /// Takes in a signal. One that says the same as a known one pools with it; one that says nearly the same counts
-    /// with it from now on.
+    /// Adds a signal. An exact duplicate is merged with the known signal. A near duplicate is linked to it, and their
+    /// evidence is pooled from then on.
     pub(super) fn contribute(
         &mut self,
         contribution: &Contribution,
@@ -335,7 +336,7 @@ impl Learner<'_> {
         self.take(contribution, now)
     }
 
-    /// Takes in that a tool gives no answer on this node.
+    /// Records that a tool does not respond on this node.
     pub(super) fn note_outage(
         &mut self,
         outage: &Outage,
@@ -368,7 +369,7 @@ impl Learner<'_> {
         let id = signal.id;
         let tenant = contribution.tenant;
         let is_new = !self.held.has(tenant, id);
-        // What people say, and what a bundle brings, is not crowded out by what agents have found.
+        // The limit applies only to learned actions, so they cannot crowd out contributions from people and bundles.
         let is_lesson = signal.body.text().is_some();
         let is_found = contribution.born_in.is_some() && is_new && !is_lesson;
         if is_found && self.held.replica.is_tree_full(tenant, &signal.scope, now) {
@@ -414,7 +415,7 @@ impl Learner<'_> {
         })
     }
 
-    /// The signal of a contribution, or why it is none.
+    /// Validates a contribution and builds its signal.
     fn signal_of(&self, contribution: &Contribution, now: u64) -> Result<Signal, Refusal> {
         let Contribution { scope, proposal, .. } = contribution;
         let body = canonical(&proposal.body, proposal.polarity)?;
@@ -452,7 +453,7 @@ impl Learner<'_> {
     }
 }
 
-/// Whether a run has proposed a signal. The other rows of a table are evidence for a row's lesson.
+/// Whether a run proposed a signal itself. The other rows of a table do count as evidence for a row's lesson.
 fn is_own(signal: &Signal, run: &Receipt) -> bool {
     signal.born_in == Some(run.job_id)
         && (signal.body.text().is_none()
@@ -460,7 +461,7 @@ fn is_own(signal: &Signal, run: &Receipt) -> bool {
             || signal.source == run.task_id.to_string())
 }
 
-/// Returns the signals of a receipt as credit sees them.
+/// Converts a receipt's exposures for credit assignment.
 pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
     let shown = receipt.exposures.iter().map(|exposure| credit::Shown {
         signal: exposure.signal,
@@ -486,7 +487,7 @@ pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
     shown.collect()
 }
 
-/// Returns a run as credit sees it.
+/// Converts a run for credit assignment.
 pub(super) fn run<'a>(
     receipt: &Receipt,
     outcome: &Outcome,
@@ -505,7 +506,7 @@ pub(super) fn run<'a>(
     }
 }
 
-/// Whether a run that ended like this may propose. Its best score is that of its last revision.
+/// Checks that a run with this outcome may make a proposal. `best_score` is that of its last revision.
 fn may_propose(proposal: &Proposal, outcome: &Outcome, best_score: u16) -> Result<(), Refusal> {
     if outcome.class == EvidenceClass::SelfReport && proposal.source != TOOL_SOURCE {
         return Err(Refusal::because(
@@ -523,7 +524,7 @@ fn may_propose(proposal: &Proposal, outcome: &Outcome, best_score: u16) -> Resul
     Ok(())
 }
 
-/// The body with its arguments in canonical form, or what is wrong with it.
+/// Validates a body, and returns it with its arguments in canonical form.
 fn canonical(body: &SignalBody, polarity: Polarity) -> Result<SignalBody, Refusal> {
     let SignalBody::Action { schema, args } = body else {
         return Ok(body.clone());

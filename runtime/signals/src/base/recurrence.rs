@@ -1,6 +1,7 @@
-//! Counts how often each objection of a check and each error of a tool occurs. The frequent ones become standing notes.
+//! Frequency counts of check objections and tool errors. The frequent ones become standing notes.
 //!
-//! Objections that differ only in the values of their tasks are one mistake, for which the first of their lessons stands.
+//! Objections that differ only in values from their tasks count as one mistake, which is represented by the first of
+//! their lessons.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,10 +19,11 @@ use crate::choice::retrieval::Query;
 use crate::facts::fact::{Fact, Other, ScopeId};
 use crate::facts::replica::notes;
 
-/// Most mistakes that one origin counts for a scope or a tool. A further one replaces the rarest.
+/// Maximum number of mistakes that one origin tracks per scope or tool. A further mistake replaces the rarest.
 const MISTAKES_MAX: usize = 32;
 
-/// The tasks from which an objection is a standing note. A tool's error needs only one, since it has a repair.
+/// Minimum number of tasks for an objection to become a standing note. A tool error needs only one, since it comes with
+/// a repair.
 const RECURRING_FROM: u32 = 2;
 
 /// One entry of a note of the kind [`notes::RECURRENCE`].
@@ -32,11 +34,12 @@ struct Mistake {
     tasks: u32,
 }
 
-/// Returns a hash of the mistake that a lesson describes, without numbers and without its task's names and quoted values.
+/// Returns a hash of the mistake that a lesson describes, ignoring numbers and the names and quoted values that occur
+/// in its task.
 pub(super) fn pattern(lesson: &Signal, task: &str) -> Option<u32> {
     let text = lesson.body.text()?;
     let mistake = match text.strip_prefix(TOOL_PREFIX) {
-        // Without a quoted error, only the repair tells two mistakes apart.
+        // Without a quoted error, only the repair distinguishes two mistakes.
         Some(call) if call.contains('“') => call.rsplit_once(TOOL_REPAIR_INFIX)?.0,
         Some(call) => call,
         None => text.strip_prefix(OBJECTION_PREFIX)?,
@@ -92,8 +95,8 @@ pub(super) fn count(held: &mut Holdings, id: SignalId, tenant: u128, task: &str,
 
 /// Returns the standing notes that a task can use, the most frequent mistake first.
 ///
-/// Variants of the recurring objections follow, if one task has repaired them. A note keeps its variants from recurring, and a model
-/// generalizes from several instances of a mistake much better than from one.
+/// They are followed by variants of the recurring objections that one task has repaired. A note prevents its variants
+/// from recurring, yet a model generalizes much better from several instances of a mistake than from one.
 pub(super) fn standing<'a>(
     held: &'a Holdings,
     view: &BeliefCache,
@@ -136,12 +139,12 @@ pub(super) fn standing<'a>(
     lessons.filter(|lesson| seen.insert(lesson.id)).collect()
 }
 
-/// Returns the lessons in a note.
+/// Returns the lessons in a recurrence note.
 pub(super) fn lessons_in(note: &Other) -> impl Iterator<Item = SignalId> + use<> {
     read(note).into_iter().map(|mistake| mistake.lesson)
 }
 
-/// Returns whether at least half of an objection's words are among those of the recurring ones.
+/// Returns whether at least half of an objection's words occur in the recurring objections.
 fn is_variant(lesson: &Signal, recurring: &BTreeSet<&str>) -> bool {
     let known = objection_words(lesson)
         .filter(|word| recurring.contains(word))

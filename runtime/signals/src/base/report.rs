@@ -1,6 +1,6 @@
-//! What people see: rows, lives and figures as plain data.
+//! Reports for people: signal lists, histories and statistics, as plain data.
 //!
-//! Reports look at the facts anew and change nothing, so they can be made beside a running node, too.
+//! Reports compute their own view of the facts and change nothing, so they can also be made alongside a running node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,32 +28,31 @@ use crate::facts::fact::{Cell, CellKey, ScopeId};
 use crate::facts::replica::{Entry, notes};
 use crate::facts::{fixed, lineage};
 
-/// What would be chosen for a task.
+/// A hypothetical task, for which a query explains the selection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
-    /// The tenant that asks.
     pub tenant: TenantId,
     /// The kind of task.
     pub scope: ScopePath,
-    /// What the task is about.
+    /// The task's text.
     pub text: String,
-    /// Its embedding, if there is one.
+    /// The embedding of the text, if any.
     pub vector: Option<Vector>,
-    /// Values of the task.
+    /// The task's attributes, against which triggers are matched.
     pub state: BTreeMap<String, String>,
-    /// With what the run would be made.
+    /// The bundle class that the run would use.
     pub bundle: BundleClass,
-    /// Which draws: each number is another run.
+    /// The seed for sampling. Each value simulates a different run.
     pub run: u64,
     /// The models between which the run would be routed.
     pub models: Vec<ModelOption>,
-    /// The share of success that is enough for a model to be taken for its cost.
+    /// Minimum success rate for a model to be chosen for its cost.
     pub quality_min: Quality,
-    /// Who would say how good the work is.
+    /// The class of evidence that would score the work.
     pub judge: EvidenceClass,
 }
 
-/// Sums of what was seen, decayed, as floating point.
+/// Decayed evidence, summed over origins in floating point.
 #[derive(Debug, Clone, Copy, Default)]
 struct Seen {
     n: f64,
@@ -66,7 +65,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Returns the gain over other runs with this total score; `None` if one side has no runs.
+    /// Returns the gain over `runs` other runs with a total of `score`, or `None` if either side has no runs.
     fn against(&self, runs: f64, score: f64) -> Option<Interval> {
         let treated = Sample {
             runs: self.n,
@@ -87,7 +86,7 @@ impl Seen {
     }
 }
 
-/// Reports to one tenant's node at one time.
+/// Builds reports from one tenant's view at one time.
 pub(super) struct Reports<'a> {
     held: &'a Holdings,
     counts: Counts,
@@ -96,7 +95,7 @@ pub(super) struct Reports<'a> {
 }
 
 impl<'a> Reports<'a> {
-    /// Looks at the facts for a tenant.
+    /// Computes a fresh view for `tenant`.
     pub(super) fn new(held: &'a Holdings, counts: Counts, tenant: u128, now: u64) -> Self {
         Self {
             held,
@@ -106,7 +105,7 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// Every signal, the best proven first.
+    /// Lists every signal: the active ones first, then by the lower bound of the gain, descending.
     pub(super) fn list(&self) -> Vec<SignalRow> {
         let mut rows: Vec<SignalRow> = self
             .held
@@ -123,7 +122,7 @@ impl<'a> Reports<'a> {
         rows
     }
 
-    /// The life of a signal; `None` where it is not known.
+    /// Returns the history of a signal, or `None` if it is unknown.
     pub(super) fn show(&self, id: SignalId) -> Option<Life> {
         let signal = self.held.replica.signal(id)?;
 
@@ -157,9 +156,11 @@ impl<'a> Reports<'a> {
         })
     }
 
-    /// The layer in figures. Where a signal does not stand among `known`, it is read for this tenant.
+    /// Returns statistics of the knowledge base. A signal's state is taken from `known`, or else computed for this
+    /// tenant.
     pub(super) fn stats(&self, known: &BTreeMap<SignalId, SignalState>) -> Stats {
-        // By their names: a node makes these figures every few seconds, and would copy all that it holds.
+        // Reads only the keys, because a node computes these statistics every few seconds and would otherwise copy
+        // every fact.
         let entries = self.held.replica.entries().into_iter();
         let mut writers: Vec<Origin> = entries.map(Entry::origin).collect();
         writers.retain(|origin| *origin != Origin::BUILTIN);
@@ -206,7 +207,8 @@ impl<'a> Reports<'a> {
         stats
     }
 
-    /// Runs of the two arms over all top scopes, and the bumped regimes. Sums of a scope contain those below it.
+    /// Counts the treated and control runs of all top-level scopes, and the regime changes. A scope's sums include its
+    /// descendants.
     fn count_arms(&self, stats: &mut Stats) {
         for scope in self.held.replica.scope_ids() {
             for (_, cell) in self.held.replica.scope_cells(scope) {
@@ -239,7 +241,7 @@ impl<'a> Reports<'a> {
             .is_none_or(|path| path.level() == 1)
     }
 
-    /// The tenants of which there are facts by these writers.
+    /// Returns a summary of each tenant that has an origin in `writers`.
     fn tenants(&self, writers: Vec<Origin>) -> Vec<TenantView> {
         let mut tenants: BTreeMap<u128, TenantView> = BTreeMap::new();
         for Origin { tenant, .. } in writers.into_iter().collect::<BTreeSet<_>>() {
@@ -258,12 +260,12 @@ impl<'a> Reports<'a> {
         tenants.into_values().collect()
     }
 
-    /// What is known of the models that a run may be made with.
+    /// Returns the estimates for the models that a run may use.
     pub(super) fn models(&self, ask: &RecallRequest) -> Vec<ModelRow> {
         Router::new(self.held, &self.view, self.now).models(ask)
     }
 
-    /// The rows of these signals, in their order.
+    /// Returns the rows of these signals, in the same order.
     pub(super) fn rows(&self, signals: impl Iterator<Item = SignalId>) -> Vec<SignalRow> {
         let known = signals.filter_map(|signal| self.held.replica.signal(signal));
         known.map(|signal| self.signal_row(signal)).collect()
@@ -279,7 +281,7 @@ impl<'a> Reports<'a> {
         let home = ScopeId::of(&signal.scope);
         let mut seen = Seen::default();
         let mut origins = BTreeSet::new();
-        // Runs of the scopes below are counted at the signal's own scope, too.
+        // Runs in descendant scopes are also counted in the signal's own scope.
         for key in self
             .held
             .replica
@@ -316,7 +318,7 @@ impl<'a> Reports<'a> {
             runs,
             gain,
             origins: origins.len(),
-            // Earlier releases counted only the showings that were evidence.
+            // Earlier releases counted only the exposures that were evidence.
             exposures: seen.total.max(counters::showings(&self.held.replica, signal.id)),
             share: signal.share,
             source: signal.source.clone(),
@@ -372,14 +374,14 @@ impl<'a> Reports<'a> {
         seen
     }
 
-    /// The gain that these sums tell of, under the prior and with no origin weighed.
+    /// Returns the posterior gain for these sums under the prior, without weighting origins by trust.
     fn gain(&self, seen: &Seen) -> Interval {
         let variance = 1.0 / (1.0 / self.held.params.prior_sd.powi(2) + seen.n / self.held.params.noise_var);
         Interval::of(variance * seen.adv / self.held.params.noise_var, variance.sqrt())
     }
 }
 
-/// A query as the question of a run.
+/// Converts a query into the recall request of a run.
 pub(super) fn ask_of(held: &Holdings, query: &Query) -> RecallRequest {
     let no_job = JobId::from_bytes([0; 16]);
     let task_id = TaskId::derive(no_job, "query", u32::try_from(query.run).ok());

@@ -1,7 +1,8 @@
-//! Takes back what a set of runs has taught this node.
+//! Retraction of the evidence and lessons that this node learned from a set of runs.
 //!
-//! Evidence is a sum of decayed terms that only its origin writes. The runs are therefore credited once more, to empty holdings and
-//! against their original baselines, and the result is subtracted. The smaller sums reach other nodes like any newer value.
+//! Evidence is a sum of decayed terms that only its origin writes. The runs are therefore credited again, to an empty
+//! fact store and against their original baselines, and the result is subtracted. The reduced sums replicate like any
+//! newer value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use crate::beliefs::{credit, writers};
 use crate::facts::fact::{Fact, Why};
 use crate::facts::lineage::Revocation;
 
-/// The evidence and lessons to withdraw. They are gathered apart from the knowledge, because there may be millions of runs.
+/// The evidence and lessons to retract. They are collected outside the knowledge base, because there may be millions of
+/// runs.
 pub struct Retraction {
     evidence: Holdings,
     jobs: BTreeSet<JobId>,
@@ -27,7 +29,8 @@ pub struct Retraction {
 }
 
 impl Retraction {
-    /// Adds a run that was credited against `baseline` and proposed `lessons`. Runs must come in the order of their times.
+    /// Adds a run that was credited against `baseline` and proposed `lessons`. Runs must be added in chronological
+    /// order.
     pub fn add(&mut self, report: &RunReport, baseline: f64, lessons: &[SignalId]) {
         let held = &mut self.evidence;
         let receipt = &report.receipt;
@@ -62,7 +65,7 @@ impl Retraction {
         }
     }
 
-    /// Keeps lessons that another run proposed as well.
+    /// Exempts lessons that another run also proposed.
     pub fn spare(&mut self, lessons: &[SignalId]) {
         self.spared.extend(lessons);
     }
@@ -100,7 +103,7 @@ impl KnowledgeBase {
                 .iter()
                 .filter(|shown| shown.kept && !shown.own)
                 .filter_map(|shown| Some((shown.signal, shown.lesson?.credit)));
-            // The writer of the first lesson was credited too, and only the knowledge itself has that lesson.
+            // The writer of the first lesson was credited too, and only the live store has that lesson.
             if let Some((id, credit)) = lessons.find(|(_, credit)| *credit > 0.0)
                 && let Some(lesson) = self.held.replica.signal(id)
             {
@@ -117,8 +120,8 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Subtracts the evidence, and quarantines the lessons that came from these runs or from `shipped` alone, with what was
-    /// derived from them. Returns the facts to store.
+    /// Subtracts the evidence, and quarantines the lessons that came only from these runs or from `shipped`, along with
+    /// their descendants. Returns the facts to store.
     pub fn unlearn(&mut self, retraction: &Retraction, shipped: &[(SignalId, u128)], now: u64) -> Vec<Fact> {
         let mut facts = Vec::new();
         for fact in retraction.evidence.facts() {
@@ -141,7 +144,7 @@ impl KnowledgeBase {
             .filter(is_theirs);
         let mut by_tenant: BTreeMap<u128, Vec<SignalId>> = BTreeMap::new();
         for (lesson, tenant) in proposed.chain(shipped.iter().copied()) {
-            // A tombstone would take the lesson from every tenant.
+            // A tombstone would revoke the lesson for every tenant.
             let is_shared = self
                 .held
                 .replica
@@ -163,7 +166,7 @@ impl KnowledgeBase {
     }
 }
 
-/// Subtracts a sum from this node's own, if that still exists.
+/// Subtracts the sums in `fact` from this node's corresponding entry, if that still exists.
 pub(super) fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact> {
     let (writer, replica) = held.writer_for(fact.origin().tenant);
     let less = |(runs, sum): (u32, u32), (fewer, part): (u32, u32)| {

@@ -1,13 +1,13 @@
-//! Routing a run: what is known of each model of its list, and which one it is made with.
+//! Model routing: gathers the evidence for each model that a run lists, and chooses one.
 //!
-//! The choice of a model is a signal at the top of the run's scope, so that kinds of tasks lean on each other as far as
-//! they are alike. It says nothing to a reader, takes no tokens and no slot, and is never withheld: a run without any
-//! model is none, and what a run without the choice would do is seen in the control arm, which takes the usual model.
-//! A model that does worse than others is no harm as long as it is good enough, so its choice is not quarantined for
-//! that; only a revocation, or harm, takes it out of use.
+//! A model choice is a signal in the top-level scope of the run, so that kinds of tasks share evidence to the extent
+//! that they are alike. It has no text, uses no tokens and no slot, and is never withheld, because every run needs a
+//! model. The control group, which uses the default model, shows how runs do without routing. A model that does worse
+//! than others is harmless as long as it is good enough, so its choice is not quarantined for that. Only revocation or
+//! harm takes it out of use.
 //!
-//! Where checks have refused the work of a model, the run of the next one is routed among the models that are left, and by
-//! what is expected of them: new models are tried where tasks begin.
+//! After checks have rejected a model's work, the next run is routed among the remaining models by their expected
+//! results. New models are explored only on a task's first run.
 
 use std::collections::BTreeSet;
 
@@ -30,13 +30,13 @@ use crate::choice::route::{self, Candidate, Decision, Losses, Measured, TaskKind
 use crate::facts::dedup;
 use crate::facts::fact::{Fact, ScopeId, Target};
 
-/// Where choices of models come from, for people.
+/// The source of model choices, as shown in reports.
 const SOURCE: &str = "routing";
 
-/// Tasks that are drawn to see how often each model would be taken.
+/// Number of simulated tasks from which each model's share is estimated.
 const DRAWS: u32 = 400;
 
-/// What a run that is routed is made with.
+/// The model chosen for a run, with its exposure and the recall request adjusted to it.
 pub(super) struct Routed {
     pub(super) exposure: Exposure,
     pub(super) model: ModelName,
@@ -44,21 +44,21 @@ pub(super) struct Routed {
     pub(super) ask: RecallRequest,
 }
 
-/// The choice of a model for tasks of a scope.
+/// Returns the ID and the scope of the signal that chooses `model` for the tasks of `scope`.
 fn choice(model: &ModelName, scope: &ScopePath) -> (SignalId, ScopePath) {
     let top = scope.lineage().last().unwrap_or_else(|| scope.clone());
     let id = dedup::signal_id(&top, Polarity::Do, &route::body(model));
     (id, top)
 }
 
-/// Returns the signals that stand for the models of a request.
+/// Returns the IDs of the signals that represent the models of a request.
 pub(super) fn choices(ask: &RecallRequest) -> impl Iterator<Item = SignalId> {
     ask.models
         .iter()
         .map(|option| choice(&option.model, &ask.scope).0)
 }
 
-/// What is known of models to one tenant's node, and which one it takes.
+/// Chooses models from one tenant's view of the evidence.
 pub(super) struct Router<'a> {
     held: &'a Holdings,
     view: &'a BeliefCache,
@@ -70,7 +70,7 @@ impl<'a> Router<'a> {
         Self { held, view, now }
     }
 
-    /// Chooses the model of a run; `None` where there is nothing to choose, or every choice is out of use.
+    /// Chooses the model for a run. Returns `None` if there is nothing to choose, or every choice is out of use.
     pub(super) fn route(&self, ask: &RecallRequest, banned: &BTreeSet<SignalId>) -> Option<Routed> {
         let open: Vec<(&ModelOption, Candidate)> = ask
             .models
@@ -90,7 +90,7 @@ impl<'a> Router<'a> {
         })
     }
 
-    /// What is known of models in a scope, in their order, and how often each would be taken.
+    /// Returns the estimates for the request's models, in order, and how often each would be chosen.
     pub(super) fn models(&self, ask: &RecallRequest) -> Vec<ModelRow> {
         let kind = self.kind(ask);
         let candidates: Vec<Candidate> = ask
@@ -129,13 +129,13 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// What is known and asked of the kind of task of a run.
+    /// Returns the baseline, the required quality and the checks' catch rate for the run's kind of task.
     fn kind(&self, ask: &RecallRequest) -> TaskKind {
         let mut scopes: Vec<ScopeId> = ask.scope.lineage().map(|path| ScopeId::of(&path)).collect();
         scopes.reverse();
         let losses = scopes.into_iter().map(|scope| self.losses(ask, scope));
-        // Where answers are known, they find what the checks have missed. Else the checks are all that is there to say
-        // that work is bad, until runs show that it can come to little and pass them.
+        // Tests with known answers find failures that the checks miss. Otherwise only the checks can flag bad work, so
+        // they are assumed to catch all of it until runs show that bad work passes them.
         let granted = f64::from(u8::from(ask.judge != EvidenceClass::Test));
         TaskKind {
             baseline: self.yield_of(&ask.scope),
@@ -144,7 +144,7 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// What was lost in a scope by runs with any model of the list.
+    /// Sums the losses of all listed models in a scope.
     fn losses(&self, ask: &RecallRequest, scope: ScopeId) -> Losses {
         ask.models.iter().fold(Losses::default(), |sum, option| {
             let reader = self.reader(option.bundle);
@@ -166,7 +166,7 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// Tokens of a run that follows a signal, over all kinds of tasks of its scope.
+    /// Returns the expected tokens of a run that follows a signal, over all kinds of tasks in its scope.
     pub(super) fn tokens_of(&self, signal: &Signal) -> Option<route::Tokens> {
         let reader = self.reader(signal.bundle);
         let measured = route::is_measured(&signal.body);
@@ -174,7 +174,7 @@ impl<'a> Router<'a> {
         measured.then(tokens).flatten()
     }
 
-    /// What a scope yields without any choice; where nothing was ever seen of it, what the nearest above it yields.
+    /// Returns the baseline score of a scope, or of its nearest known ancestor if the scope is unknown.
     pub(super) fn yield_of(&self, scope: &ScopePath) -> f64 {
         let scope = self.held.known_scope(scope);
         credit::baseline(&self.held.replica, scope, self.now, &self.held.params, |origin| {
@@ -191,8 +191,8 @@ impl<'a> Router<'a> {
     }
 }
 
-/// Writes down the choices that a run's list of models makes, where they are new; answers the facts to be kept and
-/// passed on.
+/// Creates a routing signal for each model in the request that has none yet. Returns the facts to persist and
+/// replicate.
 pub(super) fn enlist(held: &mut Holdings, ask: &RecallRequest, now: u64) -> Vec<Fact> {
     let tenant = Origin::tenant_number(&ask.tenant);
     let mut facts = Vec::new();
@@ -222,7 +222,7 @@ pub(super) fn enlist(held: &mut Holdings, ask: &RecallRequest, now: u64) -> Vec<
     facts
 }
 
-/// The models of which a scope knows something, by name.
+/// Returns the models that have a routing signal in a scope or its ancestors, sorted by name.
 pub(super) fn models_known(held: &Holdings, scope: &ScopePath) -> Vec<(ModelName, BundleClass)> {
     let mut known: Vec<(ModelName, BundleClass)> = held
         .replica
@@ -235,7 +235,8 @@ pub(super) fn models_known(held: &Holdings, scope: &ScopePath) -> Vec<(ModelName
     known
 }
 
-/// Writes down what a run has spent, and whether its work was refused, for each signal of it that decides that.
+/// Records a run's token usage for each measured signal that it followed and, for its model choice, whether the work
+/// was rejected.
 pub(super) fn measure(held: &mut Holdings, run: &RunReport, spent: Spent, now: u64) -> Vec<Fact> {
     let receipt = &run.receipt;
     let scopes: Vec<ScopeId> = receipt.scope.lineage().map(|path| ScopeId::of(&path)).collect();
@@ -258,12 +259,12 @@ pub(super) fn measure(held: &mut Holdings, run: &RunReport, spent: Spent, now: u
         .collect()
 }
 
-/// What the draws of a run are made from.
+/// Returns the seed for a run's samples, derived from its task and its snapshot.
 pub(super) fn lot(ask: &RecallRequest) -> Lot {
     Lot::of(&ask.seed, ask.cut.as_ref().map(|cut| &cut.digest))
 }
 
-/// A mean in millionths.
+/// Converts a mean to millionths.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "the value is clamped to what fits"
@@ -272,7 +273,7 @@ pub(super) fn micro(mean: f64) -> i32 {
     (mean.clamp(-1.0, 1.0) * 1e6).round() as i32
 }
 
-/// The run as one with this model asks.
+/// Returns the request as it would be with this model.
 fn with(ask: &RecallRequest, option: &ModelOption) -> RecallRequest {
     let mut state = ask.state.clone();
     state.extend(option.state.clone());

@@ -1,13 +1,13 @@
-//! What a program knows of its own strategies before anybody has used them: measured on documents of its own.
+//! Shipped evidence for the built-in strategies, measured on anthill's own documents.
 //!
-//! It is a prior and no fact. Every node ships the same, so it is neither kept, exported nor gossiped, for then it would
-//! count once for each of them; it does not fade, for it is no older on another day; it is worth a bounded number of
-//! runs, so what is seen at the user's documents outweighs it; and it moves no state, for a strategy that is poor in
-//! general may be the best one here and has to be tried. A revoked signal takes its evidence along.
+//! It is a prior, not a fact. Every node ships the same values, so they are not stored, exported or gossiped, which
+//! would count them once per node. They do not decay, because they do not age. They weigh a limited number of runs, so
+//! evidence from the user's documents outweighs them. They do not affect a signal's state, because a strategy that is
+//! poor in general may be the best one here and must be tried. Revoking a signal also disables its shipped evidence.
 
 pub use anthill_contracts::knowledge::report::Shipped;
 
-/// Most runs that what is shipped of a signal is worth in a scope.
+/// Maximum weight, in runs, of a signal's shipped evidence in a scope.
 pub const SHIPPED_RUNS_MAX: u16 = 24;
 
 #[cfg(test)]

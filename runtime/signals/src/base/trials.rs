@@ -1,13 +1,13 @@
-//! The runs in flight that were shown a new action. Such an action is shown to one run at a time.
+//! Tracks the runs in flight that are trying a new action. Such an action is shown to one run at a time.
 
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::{ReceiptId, SignalId};
 
-/// How long a run that never ends counts as in flight.
+/// The time after which an unfinished run no longer counts as in flight.
 pub(super) const TRIAL_MS_MAX: u64 = 60 * 60 * 1000;
 
-/// For each signal on trial, the last run that was shown it and when.
+/// For each signal on trial, the last run that was shown it, and when.
 #[derive(Default)]
 pub(super) struct Trials(BTreeMap<SignalId, (ReceiptId, u64)>);
 

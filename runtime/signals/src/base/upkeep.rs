@@ -1,8 +1,8 @@
-//! What time changes: views, faded evidence and aging notes.
+//! Periodic maintenance: rebuilds views, drops decayed evidence and renews aging notes.
 //!
-//! All of it is found by reading every fact, which takes a second at 150,000 cells of evidence. A small base does that in
-//! [`KnowledgeBase::tick`]. A large one hands a copy to a [`Survey`], which runs elsewhere while the base keeps answering, and then
-//! checks only what the survey has found.
+//! This requires a scan of all facts, which takes a second at 150,000 evidence cells. A small base scans in
+//! [`KnowledgeBase::tick`]. A large one hands a copy to a [`Survey`], which runs elsewhere while the base keeps serving
+//! requests. The base then rechecks only the scan's findings.
 
 use super::{KnowledgeBase, Stats};
 use crate::beliefs::view::BeliefCache;
@@ -10,29 +10,29 @@ use crate::facts::exchange::Exchange as _;
 use crate::facts::fact::Fact;
 use crate::facts::replica::{Delta, Fading};
 
-/// Most tenants of one tick or survey. The others have their turn with the next ones.
+/// Maximum number of tenants per tick or scan. Tenants are served round-robin.
 pub(super) const TENANTS_PER_TICK: usize = 8;
 
-/// Most signals and cells of evidence with which a tick takes only some milliseconds.
+/// Maximum number of signals and evidence cells for which a tick takes only a few milliseconds.
 const SMALL_MAX: usize = 4096;
 
-/// What a tick did.
+/// The result of a maintenance tick.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Ticked {
-    /// Facts to be kept: votes, renewed notes, and what others have sent before its time had come.
+    /// The facts to persist: votes, renewed notes, and future-dated remote facts that have become due.
     pub facts: Vec<Fact>,
-    /// Entries that were dropped because their weight has faded.
+    /// The number of entries that were dropped because they have decayed.
     pub dropped: usize,
 }
 
-/// A copy of the knowledge, and the tenants for which to read it.
+/// A background maintenance scan: a copy of the knowledge base, and the tenants whose views to compute.
 pub struct Survey {
     copy: KnowledgeBase,
     tenants: Vec<u128>,
     now: u64,
 }
 
-/// The result of a survey.
+/// The result of a maintenance scan.
 #[derive(Default)]
 pub struct Findings {
     fading: Fading,
@@ -41,7 +41,7 @@ pub struct Findings {
 }
 
 impl Survey {
-    /// Reads all facts.
+    /// Scans all facts for decayed entries, and computes the tenants' views.
     pub fn run(&self) -> Findings {
         let held = &self.copy.held;
         Findings {
@@ -54,7 +54,7 @@ impl Survey {
         }
     }
 
-    /// Returns the figures of [`KnowledgeBase::node_stats`].
+    /// Computes [`KnowledgeBase::node_stats`] on the copy.
     pub fn node_stats(mut self) -> Stats {
         self.copy.node_stats(self.now)
     }
@@ -66,7 +66,7 @@ impl KnowledgeBase {
         self.held.replica.cell_count() + self.held.replica.signal_count() > SMALL_MAX
     }
 
-    /// Does everything that time requires.
+    /// Runs all periodic maintenance.
     pub fn tick(&mut self, now: u64) -> Ticked {
         let mut facts = self.take_due(now);
         let dropped = self.held.replica.collect(now);
@@ -79,14 +79,14 @@ impl KnowledgeBase {
         Ticked { facts, dropped }
     }
 
-    /// Does the part of a tick that needs no survey.
+    /// Runs the part of a tick that needs no scan.
     pub fn tick_briefly(&mut self, now: u64) -> Vec<Fact> {
         let due = self.take_due(now);
         self.held.replica.collect_among(&Fading::default(), now);
         [due, self.expire(now)].concat()
     }
 
-    /// Starts a survey. Only one may run at a time.
+    /// Prepares a background scan. Only one may run at a time.
     pub fn survey(&mut self, now: u64) -> Survey {
         self.views.await_survey(now);
         let mut copy = self.for_reading(None);
@@ -95,8 +95,8 @@ impl KnowledgeBase {
         Survey { copy, tenants, now }
     }
 
-    /// Does the rest of a tick by a survey's findings, and returns the facts to keep. The findings are left with the replaced
-    /// views, which take long to drop.
+    /// Completes a tick from a scan's findings, and returns the facts to persist. Leaves the replaced views in
+    /// `findings`, because they are slow to drop.
     pub fn adopt(&mut self, findings: &mut Findings, now: u64) -> Vec<Fact> {
         self.held.replica.collect_among(&findings.fading, now);
         let views = findings.views.iter_mut();
@@ -112,11 +112,11 @@ impl KnowledgeBase {
         facts
     }
 
-    /// Ends what has a deadline, and returns the tombstones that are overdue and the renewed notes.
+    /// Expires the latest snapshot and old trials. Returns the overdue tombstones and the withdrawn or renewed notes.
     fn expire(&mut self, now: u64) -> Vec<Fact> {
         self.expire_newest(now);
         self.trials.expire(now);
-        // They count for all, whichever tenant writes them.
+        // Tombstones apply to all tenants, so any tenant can write them.
         let tenant = self.turn().first().copied();
         let tombs = tenant.map_or_else(Vec::new, |tenant| self.held.write_overdue_tombs(tenant, now));
         if !tombs.is_empty() {
@@ -125,7 +125,7 @@ impl KnowledgeBase {
         [tombs, self.erase_inherited_tasks(now), self.renew_notes(now)].concat()
     }
 
-    /// Returns the tenants whose turn it is.
+    /// Returns the next tenants in round-robin order, without advancing.
     fn turn(&self) -> Vec<u128> {
         let all: Vec<u128> = self.held.tenant_numbers().collect();
         let next = all.partition_point(|tenant| Some(*tenant) <= self.looked_after);
@@ -139,7 +139,7 @@ impl KnowledgeBase {
         tenants
     }
 
-    /// Takes in what has waited for its time, as if it arrived now.
+    /// Merges the future-dated facts that have become due, as if they arrived now.
     fn take_due(&mut self, now: u64) -> Vec<Fact> {
         let due = self.held.replica.take_due(now);
         if due.is_empty() {

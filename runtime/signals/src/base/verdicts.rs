@@ -1,4 +1,4 @@
-//! The lessons of people's verdicts, and the facts by which the nodes of a cluster learn of each other's verdicts.
+//! Lessons from human verdicts, and the facts that share verdicts between the nodes of a cluster.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ReceiptId, SignalId, TenantId};
@@ -13,7 +13,7 @@ use crate::choice::hygiene::{self, PRIVATE_PREFIX, answer_of};
 use crate::facts::fact::{Fact, Other};
 use crate::facts::replica::notes::{self, REVISION};
 
-/// The source of lessons that are made from verdicts.
+/// The source of lessons that come from verdicts.
 pub const VERDICT_SOURCE: &str = "verdict";
 
 impl KnowledgeBase {
@@ -70,8 +70,8 @@ impl KnowledgeBase {
         Ok((lesson, facts))
     }
 
-    /// Discards a lesson's evidence and keeps its tasks. All tasks with one answer share a lesson, so its quarantine would
-    /// otherwise hide every later correction to that answer.
+    /// Discards a lesson's evidence but retains its task links. All tasks with the same answer share one lesson, so its
+    /// quarantine would otherwise hide every later correction to that answer.
     fn reteach(&mut self, lesson: &Contribution, id: SignalId, now: u64) -> Result<Vec<Fact>, Refusal> {
         let tenant = lesson.tenant;
         let links = notes::of(&self.held.replica, notes::TASK, id, tenant);
@@ -88,7 +88,7 @@ impl KnowledgeBase {
         Ok(facts)
     }
 
-    /// Returns a time that no eviction of a lesson covers. The node that evicted it may have a clock that is ahead.
+    /// Returns a time after the latest eviction of a lesson. The clock of the node that evicted it may be ahead.
     fn after_eviction(&self, lesson: SignalId, tenant: u128, now: u64) -> u64 {
         let evicted = self.held.replica.evicted_at(lesson, tenant);
         evicted.map_or(now, |at| now.max(at + 1))
@@ -103,8 +103,8 @@ impl KnowledgeBase {
             && !pins::is_pinned(replica, tenant, lesson)
     }
 
-    /// Unlinks the lesson of a replaced verdict from its task, and evicts it if nothing else teaches it. A revoked lesson could not
-    /// be taught again.
+    /// Unlinks the lesson of a replaced verdict from its task, and evicts it if nothing else teaches it. It is not
+    /// revoked, because it could then not be taught again.
     pub fn remove_verdict_lesson(&mut self, receipt: &Receipt, lesson: SignalId, now: u64) -> Vec<Fact> {
         let tenant = Origin::tenant_number(&receipt.tenant);
         let mut facts = self.unlink_task(lesson, tenant, receipt.task_text().unwrap_or_default(), now);
@@ -138,12 +138,12 @@ impl KnowledgeBase {
             .collect()
     }
 
-    /// Notes that a person has rejected work with this reply of a model.
+    /// Records that a person has rejected work that used this model reply.
     pub fn reject_reply(&mut self, tenant: u128, reply: Digest, now: u64) -> Option<Fact> {
         self.held.note(tenant, rejected_reply(reply), now)
     }
 
-    /// Returns the latest time at which that happened.
+    /// Returns the latest time at which a person rejected work that used this model reply.
     pub fn reply_rejected_at(&self, tenant: u128, reply: Digest) -> Option<u64> {
         let notes = self.held.replica.others_named(rejected_reply(reply).id());
         let own = notes.filter(|(origin, _)| origin.tenant == tenant);
@@ -156,13 +156,13 @@ impl KnowledgeBase {
         answer_of(signal.body.text()?).filter(|_| !self.held.replica.is_dead(lesson))
     }
 
-    /// Publishes this node's revised conclusion of a run.
+    /// Publishes this node's revised outcome of a run.
     pub fn publish_revision(&mut self, receipt: &Receipt, content: Vec<u8>, now: u64) -> Option<Fact> {
         let (writer, replica) = self.held.writer_for(Origin::tenant_number(&receipt.tenant));
         writer.other(replica, revision(receipt.receipt_id, content), now)
     }
 
-    /// Returns the revised conclusions of a run, each with the number of its node.
+    /// Returns the revised outcomes of a run, each with the number of its node.
     pub fn revisions(
         &self,
         tenant: &TenantId,
@@ -176,7 +176,7 @@ impl KnowledgeBase {
             .map(|(origin, other)| (origin.node, other.content.as_slice()))
     }
 
-    /// Returns the runs whose conclusions other nodes have revised.
+    /// Returns the runs whose outcomes other nodes have revised.
     pub fn revised_elsewhere(&self) -> impl Iterator<Item = ReceiptId> {
         let revisions = self.held.replica.others(REVISION);
         revisions
@@ -209,7 +209,7 @@ fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<Stri
     })
 }
 
-/// Returns the run of a fact, if the fact is a revised conclusion.
+/// Returns the run that a fact is about, if the fact is a revised outcome.
 pub fn revised_run(fact: &Other) -> Option<ReceiptId> {
     let key = fact.key.as_slice().try_into().ok()?;
     (fact.kind == REVISION).then(|| ReceiptId::from_bytes(key))

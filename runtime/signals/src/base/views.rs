@@ -1,7 +1,8 @@
-//! What each tenant's node thinks of the facts, kept for [`VIEW_MS`].
+//! A cache of each tenant's view (its beliefs about the facts), which expires after [`VIEW_MS`].
 //!
-//! Evidence is read from the facts and not from here, so what another node sends counts for the next run, where the view
-//! knows that there is any: that it is told at once. Trust and caps are taken anew with the next view.
+//! Evidence is read from the facts, not from the view. A view only has to know which keys have evidence, and is updated
+//! with new keys at once, so evidence from another node counts for the next run. Trust and caps are recomputed with the
+//! next view.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +10,30 @@ use super::holdings::Holdings;
 use crate::beliefs::view::BeliefCache;
 use crate::facts::fact::Fact;
 
-/// How long a view of the facts is good for.
+/// The time to live of a cached view.
 pub const VIEW_MS: u64 = 10_000;
 
-/// How long a view is good for that a survey has computed. Only a tenant whose turn does not come in time pays for a new one.
+/// The time to live of a view that a background scan computed. A recall pays for a new view only if no scan reaches its
+/// tenant in time.
 const SURVEYED_VIEW_MS: u64 = 5 * 60 * 1000;
 
-/// The views of the tenants.
+/// The cached views of the tenants.
 #[derive(Default)]
 pub(super) struct Views {
-    /// Each with the time at which it expires.
+    /// Each view with its expiry time.
     by_tenant: BTreeMap<u128, (u64, BeliefCache)>,
-    /// What the running survey has missed. `None` without a survey, or if the facts have changed too much for its views.
+    /// The evidence that arrived after the running scan started. `None` if no scan is running, or if the facts have
+    /// changed too much to use its views.
     missed: Option<Vec<Fact>>,
 }
 
 impl Views {
-    /// The view of a tenant's node, where there is one.
+    /// Returns a tenant's cached view, even if it has expired.
     pub(super) fn get(&self, tenant: u128) -> Option<&BeliefCache> {
         self.by_tenant.get(&tenant).map(|(_, view)| view)
     }
 
-    /// Looks at the facts again where the last look is too old.
+    /// Rebuilds a tenant's view if it is missing or has expired.
     pub(super) fn refresh(&mut self, held: &Holdings, tenant: u128, now: u64) {
         if self
             .by_tenant
@@ -41,12 +44,12 @@ impl Views {
         }
     }
 
-    /// Looks at the facts again.
+    /// Rebuilds a tenant's view unconditionally.
     pub(super) fn renew(&mut self, held: &Holdings, tenant: u128, now: u64) {
         self.put(tenant, now.saturating_add(VIEW_MS), held.view(tenant, now));
     }
 
-    /// Shows every view where there is new evidence, and what was voted for.
+    /// Updates every view with the keys and votes of newly merged facts.
     pub(super) fn note(&mut self, held: &Holdings, news: &[Fact], now: u64) {
         for (_, view) in self.by_tenant.values_mut() {
             note(view, held, news, now);
@@ -57,7 +60,7 @@ impl Views {
         }
     }
 
-    /// Keeps the present views until a survey replaces them, and starts to record what it misses.
+    /// Extends the current views until a scan replaces them, and starts recording the evidence that the scan misses.
     pub(super) fn await_survey(&mut self, now: u64) {
         self.missed = Some(Vec::new());
         for (expiry, view) in self.by_tenant.values_mut() {
@@ -65,7 +68,8 @@ impl Views {
         }
     }
 
-    /// Swaps the views of a survey with the present ones. Returns `false` and changes nothing if they are out of date.
+    /// Swaps a scan's views with the current ones. Returns `false` and changes nothing if the scan's views are
+    /// outdated.
     pub(super) fn swap<'a>(
         &mut self,
         held: &Holdings,
@@ -86,17 +90,16 @@ impl Views {
         true
     }
 
-    /// Takes a view out, to be changed while the facts are written.
+    /// Removes a view and its expiry time, so that it can be modified while facts are written.
     pub(super) fn take(&mut self, tenant: u128) -> Option<(u64, BeliefCache)> {
         self.by_tenant.remove(&tenant)
     }
 
-    /// Puts a view in.
     pub(super) fn put(&mut self, tenant: u128, expiry: u64, view: BeliefCache) {
         self.by_tenant.insert(tenant, (expiry, view));
     }
 
-    /// Forgets every view: the facts have changed in a way that must be seen at once.
+    /// Drops every view, after a change to the facts that must take effect at once.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }

@@ -1,13 +1,13 @@
-//! The alarm: whether several kinds of tasks have begun to go worse at once.
+//! The drift alarm: detects that several kinds of tasks have started to do worse at once.
 //!
-//! It takes about ten failures of a signal to tell that it has broken from bad luck. Where the world turns, runs of
-//! many scopes disappoint together, and a few of each are enough to know. Under the alarm nodes vote on less; see
-//! [`crate::beliefs::votes`].
+//! It takes about ten failures to distinguish a signal's drift from bad luck. If the whole environment changes, runs
+//! fail in many scopes together, and a few from each are enough. While the alarm is raised, nodes vote on less
+//! evidence; see [`crate::beliefs::votes`].
 //!
-//! Each origin compares its own late runs with its own earlier ones and has one voice (the sum of deviations of
-//! Stouffer et al. 1949). No voice counts for more than twice what is needed on average, so more than half of the
-//! origins must have seen a drop, and it does not matter how many runs a liar claims, nor how badly they went.
-//! Rejected: one sum over all runs, which belongs to the origin that claims the most.
+//! Each origin's recent runs are compared with its own earlier ones, and the origins' z-scores are summed (Stouffer et
+//! al. 1949). Each z-score is capped at twice the required mean, so more than half of the origins must have seen a
+//! drop, however many runs or failures a dishonest origin claims. One sum over all runs is not used, because the origin
+//! that claims the most would control it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,26 +18,24 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// Most that one origin's voice counts for, in what all of them need on average.
+/// The cap on one origin's z-score, as a multiple of the required mean.
 const VOICE_MAX: f64 = 2.0;
 
-/// Least standard deviations that the voices need on average. In a large fleet fewer would be beyond chance, but not
-/// beyond what liars and a little bad luck come to together: where a third of the origins lie, the others still have to
-/// have lost half of this on average.
+/// Minimum required mean z-score. In a large fleet a lower mean would be significant, but dishonest origins and a
+/// little bad luck could reach it. If a third of the origins are dishonest, the others must still average half of this.
 const MEAN_MIN: f64 = 0.9;
 
-/// What late runs have lost against earlier ones of their scope, and the variance of that by chance.
+/// The shortfall of a scope's recent runs against its earlier ones, and its sampling variance.
 #[derive(Debug, Clone, Copy, Default)]
 struct Loss {
     sum: f64,
     variance: f64,
 }
 
-/// The losses of each origin, by scope.
 type Losses = BTreeMap<ScopeId, Vec<(Origin, Loss)>>;
 
-/// Whether it is raised for a reader, by what the trusted origins of the reader's tenant have seen. One scope alone
-/// never raises it: what has changed there shows in its own signals.
+/// Whether the alarm is raised, judging by the trusted origins of the reader's tenant. One scope alone never raises it,
+/// because a change there shows in the scope's own signals.
 pub fn is_raised(
     replica: &Replica,
     own: Origin,
@@ -60,7 +58,7 @@ pub fn is_raised(
     is_loud(&losses, None, params) && scopes.all(|scope| is_loud(&losses, Some(*scope), params))
 }
 
-/// Scopes below which there are no others: the sums of those above contain the same runs.
+/// Returns the scopes without descendants. The sums of their ancestors contain the same runs.
 fn lowest(replica: &Replica) -> BTreeSet<ScopeId> {
     let mut scopes: BTreeSet<ScopeId> = replica.scope_ids().collect();
     let paths: Vec<_> = scopes.iter().filter_map(|scope| replica.scope(*scope)).collect();
@@ -72,7 +70,8 @@ fn lowest(replica: &Replica) -> BTreeSet<ScopeId> {
     scopes
 }
 
-/// What an origin's late runs in a scope have lost against its earlier ones; `None` where those are too few to tell.
+/// Returns the shortfall of an origin's recent runs in a scope, or `None` if there are no recent runs or too few
+/// earlier ones.
 fn loss(cell: &ScopeCell, now: u64, params: &Params) -> Option<Loss> {
     let fast = cell.fast_at(now, params);
     let slow = cell.slow_at(now, params);
@@ -81,7 +80,7 @@ fn loss(cell: &ScopeCell, now: u64, params: &Params) -> Option<Loss> {
     if runs <= 0.0 || earlier < params.drift_runs_min.max(2.0 * runs) {
         return None;
     }
-    // No run is further off than runs can be.
+    // Clamp the claimed sums to the range that this many runs can produce.
     let late = fixed::to_f64(fast.adv).clamp(-runs, runs);
     let before = (fixed::to_f64(slow.adv) - fixed::to_f64(fast.adv)).clamp(-earlier, earlier);
     let yielded = fixed::to_f64(i64::from(slow.y)) - fixed::to_f64(i64::from(fast.y));
@@ -92,7 +91,7 @@ fn loss(cell: &ScopeCell, now: u64, params: &Params) -> Option<Loss> {
     })
 }
 
-/// Whether the voices of all origins are enough, without what they say of one scope.
+/// Whether the origins' combined z-scores exceed the threshold, ignoring the scope `without`.
 fn is_loud(losses: &Losses, without: Option<ScopeId>, params: &Params) -> bool {
     let mut by_origin: BTreeMap<Origin, Loss> = BTreeMap::new();
     let scopes = losses.iter().filter(|(scope, _)| Some(**scope) != without);

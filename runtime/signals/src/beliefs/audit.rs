@@ -1,11 +1,11 @@
-//! Audit: what the layer gains, from what was withheld at random and from nothing else.
+//! Estimates the gain from the knowledge, using only randomized experiments.
 //!
-//! Two experiments run all the time. Some runs are shown nothing (the control arm), and some chosen signals are withheld
-//! from runs that see the others. Chance alone decides, so the difference to what was shown is caused by showing it,
-//! whatever the estimates of the reader were worth. Both are adjusted for the kind of task: each run of the control arm
-//! is compared with treated runs of its own scope, each withheld signal with itself in its own scope. That takes the
-//! difficulty of tasks out of the noise and leaves the expectation where it was (post-stratification; Miratrix, Sekhon
-//! and Yu 2013). Rejected: reporting the sum of the posteriors of what was shown, which is what the reader hopes for.
+//! Two experiments run continuously: some runs are shown nothing (the control group), and some selected signals are
+//! withheld from runs that see the others. Assignment is random, so the differences are causal, however poor the
+//! reader's estimates were. Both are adjusted for the kind of task: a control run is compared with the treated runs of
+//! its scope, and a withheld signal with its own exposures in that scope. This removes task difficulty from the noise
+//! without adding bias (post-stratification; Miratrix, Sekhon and Yu 2013). The sum of the shown signals' posteriors is
+//! not reported, because it is only the reader's own prediction.
 
 use std::collections::BTreeMap;
 
@@ -19,40 +19,39 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// Standard errors on either side of an estimate within which the truth lies in 95 of 100 cases.
+/// The half-width of a 95 % confidence interval, in standard errors.
 const SIDES_95: f64 = 1.96;
 
-/// Fewer runs than this are the dust of decayed sums, not runs.
+/// A decayed run count below this is treated as zero.
 const RUNS_MIN: f64 = 1.0 / 64.0;
 
-/// Up to this many runs a signal counts as little shown: the exposures that a signal on probation is given.
+/// A signal with at most this many runs counts as novel. It is the number of exposures that a signal on probation gets.
 pub const LITTLE_SHOWN_RUNS: u32 = 24;
 
-/// No signal is taken to add more log odds than this in the mean.
+/// The limit on the mean log odds that a signal is assumed to add.
 const ODDS_MAX: f64 = 5.0;
 
-/// Half the width over which slopes are taken.
+/// The step of the central differences that estimate slopes.
 const ODDS_STEP: f64 = 1e-4;
 
-/// An estimated difference of outcomes.
+/// An estimated difference between mean outcomes.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Estimate {
-    /// The difference.
     pub value: f64,
-    /// Its standard error.
+    /// The standard error.
     pub error: f64,
-    /// Runs that were withheld from; the others are many more.
+    /// The number of control or withheld runs. The treated group is much larger.
     pub runs: f64,
 }
 
 impl Estimate {
-    /// Where the truth lies in 95 of 100 cases.
+    /// Returns the 95 % confidence interval.
     pub fn interval(&self) -> (f64, f64) {
         let side = SIDES_95 * self.error;
         ((self.value - side).max(-1.0), (self.value + side).min(1.0))
     }
 
-    /// Two independent estimates of one thing, each by its precision.
+    /// Combines two independent estimates by inverse-variance weighting.
     fn with(self, other: Self) -> Self {
         let own = self.error.powi(-2);
         let others = other.error.powi(-2);
@@ -64,23 +63,23 @@ impl Estimate {
     }
 }
 
-/// What the whole layer adds to the outcome of a run.
+/// Estimates of the gain in a run's outcome that is due to the knowledge.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Gain {
-    /// Mean outcome of the runs that were given what the knowledge holds.
+    /// The mean outcome of the treated runs.
     pub treated: f64,
-    /// From the runs that were shown nothing.
+    /// The estimate from the control group.
     pub by_control: Option<Estimate>,
-    /// The gain that users are shown: from the control group alone, with an interval that holds for small groups.
+    /// The gain shown to users: from the control group alone, with an interval that is valid for small groups.
     pub reported: Option<Interval>,
-    /// From the signals that were withheld one by one.
+    /// The estimate from individually withheld signals.
     pub by_withheld: Option<Estimate>,
-    /// From both; fair only where every signal is withheld at the same rate.
+    /// The combined estimate. It is unbiased only if every signal is withheld at the same rate.
     pub both: Option<Estimate>,
 }
 
 impl Gain {
-    /// The gain relative to the outcome without the layer.
+    /// Returns the gain relative to the outcome without knowledge.
     pub fn lift(&self) -> Option<f64> {
         let gain = self.reported?.mean;
         let without = self.treated - gain;
@@ -88,7 +87,7 @@ impl Gain {
     }
 }
 
-/// Runs of one kind and their outcomes, with and without; sums over origins, decayed.
+/// Decayed run counts and outcome sums with and without the treatment, summed over origins.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 struct Arms {
     with_n: f64,
@@ -97,14 +96,14 @@ struct Arms {
     without_y: f64,
 }
 
-/// A sum of differences between arms, and what it is worth.
+/// The differences between the two arms, summed over strata.
 #[derive(Debug, Clone, Copy, Default)]
 struct Contrast {
-    /// Sum over runs without of (mean with - outcome without).
+    /// The sum, over untreated runs, of the treated mean minus the run's outcome.
     sum: f64,
-    /// Its variance.
+    /// The variance of `sum`.
     variance: f64,
-    /// Runs without.
+    /// The number of untreated runs.
     runs: f64,
 }
 
@@ -123,7 +122,7 @@ impl Arms {
         self.without_y += other.without_y;
     }
 
-    /// The mean outcome with; one imagined success and failure keep it off the ends.
+    /// Returns the mean treated outcome, with Laplace smoothing.
     fn mean_with(&self) -> f64 {
         (self.with_y + 1.0) / (self.with_n + 2.0)
     }
@@ -141,12 +140,13 @@ impl Arms {
         }
     }
 
-    /// Whether there is anything to compare.
+    /// Whether both arms have runs.
     fn is_comparable(&self) -> bool {
         self.with_n >= RUNS_MIN && self.without_n >= RUNS_MIN
     }
 
-    /// Variance of one outcome of this kind. One run is added to each side, so that five equal outcomes are no proof.
+    /// Returns the variance of one outcome, with Laplace smoothing so that a few equal outcomes do not give zero
+    /// variance.
     fn noise(&self) -> f64 {
         let n = self.with_n + self.without_n;
         let mean = (self.with_y + self.without_y + 1.0) / (n + 2.0);
@@ -155,16 +155,16 @@ impl Arms {
 }
 
 impl Contrast {
-    /// Adds one kind of runs.
+    /// Adds one stratum.
     fn add(&mut self, arms: &Arms) {
         let without = arms.without_n;
         self.sum += without * arms.with_y / arms.with_n - arms.without_y;
-        // Decayed runs weigh less than one each, so this is rather too much than too little.
+        // Decayed runs weigh less than one each, so this overestimates the variance.
         self.variance += arms.noise() * (without + without * without / arms.with_n);
         self.runs += without;
     }
 
-    /// The mean difference, times `times`.
+    /// Returns the mean difference, multiplied by `times`.
     fn estimate(&self, times: f64) -> Option<Estimate> {
         (self.runs >= RUNS_MIN).then(|| Estimate {
             value: times * self.sum / self.runs,
@@ -174,8 +174,8 @@ impl Contrast {
     }
 }
 
-/// What showing this signal adds, given the rest of what runs are shown: runs with it against runs from which it was
-/// withheld. `None` until it was withheld once. `weight` says how far an origin is believed, Q16.16.
+/// Estimates a signal's marginal gain by comparing the runs that were shown it with the runs from which it was
+/// withheld. Returns `None` until it has been withheld once. `weight` gives the trust in an origin, in Q16.16.
 pub fn uplift(
     replica: &Replica,
     signal: SignalId,
@@ -192,11 +192,12 @@ pub fn uplift(
     contrast.estimate(1.0)
 }
 
-/// What the layer adds to a run, over all scopes.
+/// Estimates the gain per run from the knowledge, over all scopes.
 ///
-/// Where the control arm and withheld signals are both there, each counts by its precision. The control arm is believed
-/// as it is. Withheld signals tell what one of them adds to the others; for all of a run's signals that is carried on,
-/// in log odds, because outcomes cannot leave the range from 0 to 1: on top of others a signal adds less than alone.
+/// If both the control group and withheld signals give an estimate, the two are weighted by precision. The control
+/// group's estimate is used directly. Withheld signals measure the marginal gain of one signal, which is extrapolated
+/// to all of a run's signals in log odds: outcomes are limited to the range from 0 to 1, so a signal adds less on top
+/// of others than alone.
 pub fn gain(replica: &Replica, now: u64, params: &Params, weight: impl Fn(Origin) -> i64) -> Gain {
     let mut control = Contrast::default();
     let mut all = Arms::default();
@@ -229,7 +230,7 @@ pub fn gain(replica: &Replica, now: u64, params: &Params, weight: impl Fn(Origin
     }
 }
 
-/// Runs of one scope, and their signals: those that were shown and those that were withheld.
+/// The runs of one scope, and the totals of their shown and withheld signals.
 #[derive(Debug, Clone, Copy, Default)]
 struct Kind {
     runs: Arms,
@@ -241,28 +242,28 @@ impl Kind {
         self.runs.with_n >= RUNS_MIN && self.exposures.with_n >= RUNS_MIN
     }
 
-    /// What the withheld signals of this scope would have added, if each adds these log odds.
+    /// Returns the total that this scope's withheld signals would have added, if each adds `odds` log odds.
     fn missed(&self, odds: f64) -> f64 {
         self.exposures.without_n * lost(self.exposures.mean_with(), odds)
     }
 
-    /// What all runs of this scope would lose without any signal, if each adds these log odds.
+    /// Returns the total that this scope's runs would lose without any signal, if each signal adds `odds` log odds.
     fn gained(&self, odds: f64) -> f64 {
         let signals = self.exposures.with_n / self.runs.with_n;
         self.runs.with_n * lost(self.runs.mean_with(), signals * odds)
     }
 }
 
-/// What a probability loses with these log odds.
+/// Returns the drop in a probability if its log odds fall by `odds`.
 fn lost(probability: f64, odds: f64) -> f64 {
     let ratio = probability / (1.0 - probability) * (-odds).exp();
     probability - ratio / (1.0 + ratio)
 }
 
-/// The gain of the layer by the signals that were withheld one by one.
+/// Extrapolates the total gain from individually withheld signals.
 ///
-/// Chance withholds each chosen signal alike, so what was withheld stands for all that was shown: the mean log odds that
-/// explain the outcomes of runs that missed a signal are those of a signal in the mean.
+/// Every selected signal is withheld with the same probability, so the withheld ones are a random sample of all shown
+/// signals. The log odds that explain the outcomes of runs without a signal are therefore the mean log odds per signal.
 fn carried_on(kinds: &[Kind]) -> Option<Estimate> {
     let mut contrast = Contrast::default();
     for kind in kinds {
@@ -272,7 +273,7 @@ fn carried_on(kinds: &[Kind]) -> Option<Estimate> {
         return None;
     }
     let sum = |of: fn(&Kind, f64) -> f64, odds: f64| kinds.iter().map(|kind| of(kind, odds)).sum::<f64>();
-    // Halving finds the one root of a rising function; forty halvings leave less than any outcome shows.
+    // Bisection finds the only root of an increasing function. After forty steps the error is negligible.
     let mut low = -ODDS_MAX;
     let mut high = ODDS_MAX;
     for _ in 0..40 {
@@ -293,14 +294,14 @@ fn carried_on(kinds: &[Kind]) -> Option<Estimate> {
     })
 }
 
-/// Share of the lately shown signals that were shown little; `None` where nothing was shown lately. Where it falls to
-/// nothing, the fleet has stopped to learn.
+/// Returns the share of recent exposures that went to novel signals, or `None` if nothing was shown recently. If it
+/// falls to zero, the fleet has stopped learning.
 pub fn novelty(replica: &Replica, now: u64, params: &Params) -> Option<f64> {
     let mut shown: BTreeMap<SignalId, (f64, f64)> = BTreeMap::new();
     for key in sorted_keys(replica) {
         let is_child = |path: &ScopePath| path.level() > 1;
         if replica.scope(key.scope).is_some_and(is_child) {
-            // The scope above counts its runs, too.
+            // The parent scope also counts these runs.
             continue;
         }
         for (_, cell) in replica.cells(&key) {
@@ -318,7 +319,7 @@ pub fn novelty(replica: &Replica, now: u64, params: &Params) -> Option<f64> {
     (all >= RUNS_MIN).then(|| little / all)
 }
 
-/// Treated runs and the control arm of each scope, without the scopes below it.
+/// Returns the treated and control runs of each scope, excluding its descendants.
 fn scopes(
     replica: &Replica,
     now: u64,
@@ -344,7 +345,7 @@ fn scopes(
     arms
 }
 
-/// Runs with each signal and runs from which it was withheld, by scope, without the scopes below it.
+/// Returns the shown and withheld runs of each signal by scope, excluding descendant scopes.
 fn cells(
     replica: &Replica,
     now: u64,
@@ -371,19 +372,18 @@ fn cells(
     arms
 }
 
-/// The scope above.
 fn parent(replica: &Replica, scope: ScopeId) -> Option<ScopeId> {
     Some(ScopeId::of(&replica.scope(scope)?.parent()?))
 }
 
-/// Every key with evidence, in order.
+/// Returns every key that has evidence, sorted.
 fn sorted_keys(replica: &Replica) -> Vec<CellKey> {
     let mut keys: Vec<CellKey> = replica.signal_keys().copied().collect();
     keys.sort_unstable();
     keys
 }
 
-/// Adds one origin's sums. Whole numbers, so that the order of origins plays no part.
+/// Adds one origin's weighted sums. Uses integers, so that the order of origins does not matter.
 fn add_weighed(sums: &mut [i64; 4], parts: [u32; 4], weight: i64) {
     for (sum, part) in sums.iter_mut().zip(parts) {
         *sum += i64::from(part) * weight / fixed::ONE;

@@ -1,8 +1,8 @@
-//! The difference between the mean scores of two groups, with an interval that holds for small groups.
+//! The difference between the mean scores of two groups, with a confidence interval that is valid for small groups.
 //!
-//! The interval is Newcombe's hybrid of two Wilson intervals, with a continuity correction. Without the correction, one failure
-//! among a few control runs would pass for a gain wherever almost every run succeeds. Graded scores vary less than passes and
-//! failures with the same mean, so their interval errs on the wide side.
+//! The interval is Newcombe's hybrid of two Wilson intervals, with a continuity correction. Without the correction, one
+//! failure among a few control runs would look like a gain if almost every run succeeds. Graded scores vary less than
+//! pass/fail outcomes with the same mean, so their interval is conservative.
 
 use anthill_contracts::knowledge::report::Interval;
 
@@ -18,9 +18,7 @@ pub struct Sample {
 /// Runs that were assigned to the two groups with the same odds.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Stratum {
-    /// The treatment group.
     pub treated: Sample,
-    /// The control group.
     pub control: Sample,
 }
 

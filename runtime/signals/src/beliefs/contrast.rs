@@ -1,7 +1,9 @@
-//! The effect of a lesson, from runs to which it was shown or from which it was withheld at random.
+//! Estimates the effect of a lesson by comparing the runs that were shown it with runs from which it was withheld at
+//! random.
 //!
-//! The probability of showing it changes as evidence arrives, and so does the success of a kind. Each run is therefore weighted
-//! by the probability of the other choice (overlap weights), so that both groups have the same mix of early and late runs.
+//! The probability of showing it changes as evidence arrives, and so does the success rate of a kind. Each run is
+//! therefore weighted by the probability of the opposite choice (overlap weights), so that both groups have the same
+//! mix of early and late runs.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::BundleClass;
@@ -13,33 +15,33 @@ use crate::facts::fact::{Cell, CellKey, ScopeId, Sums};
 use crate::facts::fixed;
 use crate::params::Params;
 
-/// Incidents of harm from which a signal is quarantined, or its trial as a convention ends.
+/// The number of harm incidents at which a signal is quarantined, or its trial as a convention ends.
 pub const HARM_MAX: u32 = 2;
 
-/// Most runs that each group of one origin remembers, so that old evidence can be overturned.
+/// Maximum weight, in runs, of each group per origin, so that old evidence can be overturned.
 const WINDOW_RUNS: f64 = 128.0;
 
-/// Standard deviation of a lesson's effect before anything is known.
+/// The prior standard deviation of a lesson's effect.
 const PRIOR_SD: f64 = 0.4;
 
-/// Least runs in each group of a comparison that is reported or decides a state.
+/// Minimum number of runs in each group for a comparison to be reported or to decide a state.
 const RUNS_MIN: f64 = 2.0;
 
-/// The probability from which an effect counts as proven.
+/// The probability at which an effect counts as proven.
 const PROVEN_FROM: f64 = 0.97;
 
-/// A smaller loss does not justify a quarantine.
+/// The minimum loss that counts as harm and justifies a quarantine.
 const MARGIN: f64 = 0.1;
 
 /// The share of runs from which a lesson is withheld when it has suddenly stopped working.
 const RETEST_SHARE: f64 = 0.4;
 
-/// The reason why a lesson was selected. Each has its own evidence.
+/// The reason why a lesson was selected. Evidence is separate for each role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// It resembles the task.
+    /// The lesson resembles the task.
     Match,
-    /// It does not, but may hold for the whole kind.
+    /// The lesson does not resemble the task, but may apply to its whole kind.
     Convention,
 }
 
@@ -58,18 +60,18 @@ impl Role {
     }
 }
 
-/// The runs of one tenant with and without a lesson.
+/// A comparison of one tenant's runs with and without a lesson.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Contrast {
-    /// The weighted runs that were shown it.
+    /// The weighted runs that were shown the lesson.
     pub with: Evidence,
-    /// The weighted runs from which it was withheld.
+    /// The weighted runs from which the lesson was withheld.
     pub without: Evidence,
-    /// The last few runs that were shown it.
+    /// The last few runs that were shown the lesson.
     pub recent: Evidence,
-    /// The number of runs that were shown it as a convention.
+    /// The number of runs that were shown the lesson as a convention.
     pub shown: u32,
-    /// The number of those that a person called harmful.
+    /// The number of such runs that a person rated harmful.
     pub incidents: u32,
 }
 
@@ -115,7 +117,8 @@ impl Contrast {
         sum
     }
 
-    /// Reads a lesson's comparison as a convention. Until that is measured, a widespread match has its other one added.
+    /// Reads a lesson's comparison as a convention. Until that has enough runs, a widespread lesson's comparison as a
+    /// match is added to it.
     pub fn as_convention(reading: &Reading<'_>, lesson: SignalId) -> Self {
         let own = Self::of(reading, lesson, Role::Convention);
         if own.is_measured() || !is_widespread(reading, lesson) {
@@ -129,7 +132,7 @@ impl Contrast {
         }
     }
 
-    /// Returns the estimate of the effect.
+    /// Returns the posterior of the effect.
     pub fn gain(&self, params: &Params) -> Posterior {
         let (difference, seen) = match (self.with.mean(), self.without.mean()) {
             (Some(with), Some(without)) => {
@@ -152,7 +155,8 @@ impl Contrast {
         }
     }
 
-    /// Returns the gain that justifies a slot in every prompt of a large kind. It is smaller where little is left to gain.
+    /// Returns the gain that justifies a slot in every prompt of a large kind. It is smaller if the success rate is
+    /// already high.
     pub fn worthwhile_gain(&self) -> f64 {
         MARGIN
             .min((1.0 - self.with.plus(self.without).mean().unwrap_or(0.0)) / 4.0)
@@ -175,8 +179,8 @@ impl Contrast {
             || (self.is_measured() && self.gain(params).above(-MARGIN) <= 1.0 - PROVEN_FROM)
     }
 
-    /// Returns the share of runs from which to withhold the lesson. `odds` are those of withholding one that is as likely to
-    /// gain more than `margin` as not.
+    /// Returns the share of runs from which to withhold the lesson. `odds` are the odds of withholding a lesson that
+    /// has an even chance of gaining more than `margin`.
     pub fn withheld_share(&self, odds: f64, margin: f64, params: &Params) -> f64 {
         let helps = self.gain(params).above(margin);
         let against = odds * (1.0 - helps);
@@ -200,8 +204,8 @@ pub fn is_widespread(reading: &Reading<'_>, lesson: SignalId) -> bool {
     scope.is_some_and(|scope| reading.slow(lesson, scope).n >= (reading.outcomes(scope).n / 4.0).max(4.0))
 }
 
-/// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson.
-/// In place of advantages it sums `y(1 - y)`, by which graded scores vary less than passes and failures.
+/// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson. Instead of
+/// advantages, `adv` sums `y(1 - y)`: the amount by which graded scores vary less than pass/fail outcomes.
 pub fn record(cell: &mut Cell, is_shown: bool, propensity: f64, y: f64) {
     let other_choice = if is_shown { 1.0 - propensity } else { propensity };
     let weight = other_choice / propensity.max(1.0 - propensity);

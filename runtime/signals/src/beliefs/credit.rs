@@ -1,14 +1,15 @@
-//! Credit: what the outcome of one run says about the signals that it was shown.
+//! Credit assignment: attributes the outcome of a run to the signals that it was shown.
 //!
-//! Each signal is credited with its advantage: the outcome, minus what the scope yields without signals, minus what the
-//! other shown signals were expected to add. The advantages are facts and add up, although the expectations move on;
-//! so evidence merges without a matrix of which signals were shown together. Rejected: counting successes of runs that
-//! had the signal, which praises whatever is shown for easy tasks, and the difference to runs without it, which praises
-//! whatever was not shown to hard ones.
+//! Each signal is credited with its advantage: the outcome, minus the scope's baseline without signals, minus the
+//! expected gains of the other shown signals. Advantages are facts and remain additive as the expectations change, so
+//! evidence merges without a co-occurrence matrix of signals. Counting the successes of runs with a signal would favor
+//! signals that are shown for easy tasks. Subtracting the runs without it would favor signals that are not shown for
+//! hard tasks.
 //!
-//! A lesson is credited only as far as the task concerned it. Its comparison with runs without it is kept apart; see [`contrast`].
+//! A lesson is credited only to the extent that the task concerned it. Its comparison with runs without it is stored
+//! separately; see [`contrast`].
 //!
-//! A run is credited to its scope and to every scope above, so that a scope's sums contain those below it.
+//! A run is credited to its scope and to every ancestor, so a scope's sums include its descendants.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, Origin, Outcome};
@@ -20,44 +21,44 @@ use crate::facts::replica::Replica;
 use crate::facts::writer::Writer;
 use crate::params::Params;
 
-/// What a task without any signal yields before anything is known of its kind.
+/// The prior for the outcome of a task without signals.
 const BASELINE_PRIOR: f64 = 0.5;
 
-/// Runs that [`BASELINE_PRIOR`] is worth.
+/// The weight of [`BASELINE_PRIOR`], in runs.
 ///
-/// The first runs of a scope are measured against what is known of it by then, and keep the advantages that come of it.
-/// With a prior of a single run that baseline jumps from outcome to outcome, and what was tried in a lucky moment looks
-/// worse for good than what was tried in an unlucky one: a fleet of 64 lost 7 % more than with ten.
+/// The first runs of a scope are measured against the baseline at that time, and their advantages are never revised.
+/// With a weight of one run, the baseline jumps with each outcome, so a signal tried after a lucky streak looks
+/// permanently worse than one tried after an unlucky streak. A fleet of 64 nodes lost 7 % more with a weight of one
+/// than with ten.
 const BASELINE_PRIOR_RUNS: f64 = 10.0;
 
-/// One signal that was chosen for a run.
+/// A signal that was selected for a run, whether shown or withheld.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Shown {
-    /// The signal.
     pub signal: SignalId,
-    /// Its expected gain when it was chosen.
+    /// The signal's expected gain when it was selected.
     pub mean: f64,
-    /// Whether it was shown; one that was chosen and withheld measures what it would have added.
+    /// Whether the signal was shown. If not, it was withheld to measure its effect.
     pub kept: bool,
-    /// Whether it was born in this very run, which then is no evidence for it.
+    /// Whether this run proposed the signal, in which case the run is not evidence for it.
     pub own: bool,
-    /// Present for a lesson.
+    /// Present if the signal is a lesson.
     pub lesson: Option<LessonUse>,
 }
 
-/// The part that a lesson had in a run.
+/// A lesson's part in a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LessonUse {
-    /// The reason why it was selected.
+    /// The reason why the lesson was selected.
     pub role: Role,
-    /// The share of the run that counts for it, from 0 to 1.
+    /// The share of the run that is credited to the lesson, from 0 to 1.
     pub credit: f64,
-    /// The probability with which it was shown.
+    /// The probability with which the lesson was shown.
     pub propensity: f64,
 }
 
 impl LessonUse {
-    /// Returns whether the run belongs to the lesson's comparison. That of a match is kept only while it is in doubt.
+    /// Returns whether the run belongs to the lesson's comparison. A match is compared only while it is in doubt.
     fn is_compared(self) -> bool {
         self.role == Role::Convention || self.propensity < 0.95
     }
@@ -69,65 +70,64 @@ impl Shown {
         self.lesson.map_or(1.0, |lesson| lesson.credit)
     }
 
-    /// Returns the gain that it was expected to add to this run.
+    /// Returns the gain that the signal was expected to add to this run.
     pub fn expected(&self) -> f64 {
         if self.kept { self.mean * self.credit() } else { 0.0 }
     }
 }
 
-/// One run as credit sees it: what it was shown and how it came out.
+/// A finished run to credit: its selected signals and its outcome.
 #[derive(Debug, Clone, Copy)]
 pub struct Run<'a> {
     /// The kind of task.
     pub scope: ScopeId,
-    /// With what it was made.
     pub bundle: BundleClass,
-    /// Its outcome as it was reported, 0 to 1.
+    /// The reported outcome, from 0 to 1.
     pub y: f64,
-    /// Who reported it.
+    /// The kind of reporter that scored the run.
     pub class: EvidenceClass,
-    /// Whether signals were shown at all.
+    /// Whether the run was in the treated or the control group.
     pub arm: Arm,
-    /// The signals that were chosen.
+    /// The selected signals, including withheld ones.
     pub shown: &'a [Shown],
-    /// Whether harm was seen.
+    /// Whether harm was reported.
     pub harm: bool,
-    /// When, in milliseconds since 1970.
+    /// The Unix time of the outcome, in milliseconds.
     pub now: u64,
 }
 
-/// A known bug that a test plants to show that it would find it.
+/// A bug that a test injects to show that it would be detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg(test)]
 pub enum SeededBug {
-    /// A run counts as evidence for the signals that were born in it.
+    /// A run counts as evidence for the signals that it proposed.
     SelfCredit,
     /// A run counts as evidence for signals that it was never shown.
     WithoutExposure,
 }
 
-/// How often a reporter of this class turns an outcome around.
+/// Returns the assumed probability that a reporter of this class flips an outcome.
 pub const fn flip_rate(class: EvidenceClass) -> f64 {
     match class {
         EvidenceClass::Test => 0.0,
         EvidenceClass::Verifier => 0.02,
-        // People check less than programs and look closer than models.
+        // People are less thorough than programs, but more careful than models.
         EvidenceClass::Human => 0.05,
         EvidenceClass::Judge => 0.10,
         EvidenceClass::SelfReport => 0.20,
     }
 }
 
-/// The outcome without the reporter's errors, on average; a single one may lie outside of 0 to 1.
+/// Returns an unbiased estimate of the outcome, corrected for the reporter's label noise. A single estimate may be
+/// outside the range from 0 to 1.
 ///
-/// A graded outcome is a mean of many such reports, so the same line holds for it (Natarajan et al. 2013).
+/// A graded outcome is a mean of many such reports, so the same linear correction applies (Natarajan et al. 2013).
 pub fn debiased(y: f64, class: EvidenceClass) -> f64 {
     let flip = flip_rate(class);
     (y.clamp(0.0, 1.0) - flip) / (1.0 - 2.0 * flip)
 }
 
-/// Of several outcomes of one run the one by the surest reporter, the latest of its kind; harm that any of them saw
-/// counts.
+/// Returns the latest outcome from the most reliable class of reporter. It is marked as harmful if any outcome is.
 pub fn surest(outcomes: &[Outcome]) -> Option<Outcome> {
     let mut best = outcomes
         .iter()
@@ -137,8 +137,8 @@ pub fn surest(outcomes: &[Outcome]) -> Option<Outcome> {
     Some(best)
 }
 
-/// What runs of a scope yield beyond what their signals were expected to add: the mean over all origins, a little-known
-/// scope leaning on the scopes above. `weight` says how far an origin is believed, Q16.16.
+/// Returns a scope's baseline: its mean outcome minus the expected gains of the shown signals, over all origins. A
+/// scope with few runs is shrunk toward its ancestors. `weight` gives the trust in an origin, in Q16.16.
 pub fn baseline(
     replica: &Replica,
     scope: ScopeId,
@@ -159,7 +159,8 @@ pub fn baseline(
     mean
 }
 
-/// Runs of a scope and their outcomes beyond expectation, Q16.16. No run is taken to be further off than runs can be.
+/// Returns a scope's run count and the sum of its residual outcomes, in Q16.16. Clamps each origin's sum to the range
+/// that its runs can produce.
 fn scope_sums(
     replica: &Replica,
     scope: ScopeId,
@@ -181,7 +182,7 @@ fn scope_sums(
         })
 }
 
-/// The scope and those above it, the most special first.
+/// Returns the scope and its ancestors, the most specific first.
 fn lineage(replica: &Replica, scope: ScopeId) -> Vec<ScopeId> {
     match replica.scope(scope) {
         Some(path) => path.lineage().map(|path| ScopeId::of(&path)).collect(),
@@ -189,17 +190,17 @@ fn lineage(replica: &Replica, scope: ScopeId) -> Vec<ScopeId> {
     }
 }
 
-/// Credits a finished run and answers the facts that are new. Every origin is believed alike; see [`settle_believing`].
+/// Credits a finished run, and returns the new facts. Trusts all origins equally; see [`settle_believing`].
 ///
-/// The same receipt must not be settled twice: the keeper of the receipts sees to that.
+/// The caller must not credit the same receipt twice.
 pub fn settle(replica: &mut Replica, writer: &mut Writer, params: &Params, run: &Run<'_>) -> Vec<Fact> {
     settle_believing(replica, writer, params, run, |_| fixed::ONE)
 }
 
-/// Credits a finished run, with a baseline in which each origin counts by its weight, Q16.16.
+/// Credits a finished run against a baseline in which each origin counts by its `weight`, in Q16.16.
 ///
-/// What the agent says of itself changes nothing. Runs of the control arm and withheld signals are counted apart: they
-/// measure what the rest gains, and learning from them would spoil the measure.
+/// An agent's own report changes nothing. Control runs and withheld signals are counted separately: they measure the
+/// gain of the rest, and learning from them would bias that measurement.
 pub fn settle_believing(
     replica: &mut Replica,
     writer: &mut Writer,
@@ -225,7 +226,7 @@ pub fn settle_against(replica: &mut Replica, writer: &mut Writer, run: &Run<'_>,
     entry.settle(run, base)
 }
 
-/// Credits a finished run with a known bug.
+/// Credits a finished run with an injected bug.
 #[cfg(test)]
 pub fn settle_with(
     replica: &mut Replica,
@@ -243,7 +244,7 @@ pub fn settle_with(
     entry.settle(run, base)
 }
 
-/// Where a run is written down.
+/// Writes the credit for a run to the replica.
 struct Entry<'a> {
     replica: &'a mut Replica,
     writer: &'a mut Writer,
@@ -252,7 +253,7 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Credits a run to its scope and to those above.
+    /// Credits a run to its scope and the scope's ancestors, and updates the comparisons of its lessons.
     fn settle(mut self, run: &Run<'_>, base: f64) -> Vec<Fact> {
         let scopes = lineage(self.replica, run.scope);
         let mut facts = Vec::with_capacity(scopes.len() * (run.shown.len() + 1));
@@ -303,7 +304,7 @@ impl Entry<'_> {
         shown.kept || self.bug == Some(SeededBug::WithoutExposure)
     }
 
-    /// Credits a run to one scope and to the signals in it.
+    /// Credits a run to one scope, and to its signals in that scope.
     fn credit(&mut self, scope: ScopeId, run: &Run<'_>, base: f64, facts: &mut Vec<Fact>) {
         let y = debiased(run.y, run.class);
         let expected: f64 = run.shown.iter().map(Shown::expected).sum();
@@ -351,7 +352,7 @@ impl Entry<'_> {
     }
 }
 
-/// One more run and its outcome; the sum of outcomes stays between none and all.
+/// Adds one run and its outcome. The sum of outcomes is clamped between zero and the number of runs.
 fn count(runs: &mut u32, outcomes: &mut u32, y: i64) {
     *runs = runs.saturating_add(1 << 16);
     let sum = (i64::from(*outcomes) + y).clamp(0, i64::from(*runs));

@@ -1,12 +1,12 @@
-//! Evidence: the sums over origins at one key, weighed and decayed; the start of every reading.
+//! Evidence: the weighted and decayed sums over all origins at one key. Every estimate starts from these.
 //!
-//! Weights are whole numbers, and whole numbers are summed, so the order of origins plays no part and equal facts read
-//! equal everywhere. Only the last step, a cap on what comes from elsewhere, is made in floating point. Rejected: a
-//! running sum that is kept up to date with each merge, which depends on the order of arrival as soon as it decays.
+//! Weights and sums are integers, so the order of origins does not matter, and equal facts give equal results on every
+//! node. Only the last step, a cap on remote evidence, uses floating point. A running sum that each merge updates is
+//! not used, because with decay it would depend on the order of arrival.
 //!
-//! All origins of a key are summed. To sum only the 64 with the most runs cost a tenth of the time
-//! of a reading of eight origins, for the sake of keys that more than 64 share; there the caps on what comes from
-//! elsewhere bound the sum already.
+//! All origins of a key are summed. Selecting the 64 with the most runs would add a tenth to the time of a read with
+//! eight origins, and would matter only for keys with more than 64 origins, whose sums the caps on remote evidence
+//! already limit.
 
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};
 
@@ -15,10 +15,10 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// What is known of a signal in one scope: sums over all origins, weighed, at one time.
+/// The evidence for a signal in one scope: weighted sums over all origins, decayed to one time.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Evidence {
-    /// Runs.
+    /// Number of runs.
     pub n: f64,
     /// Sum of outcomes.
     pub y: f64,
@@ -26,7 +26,8 @@ pub struct Evidence {
     pub adv: f64,
 }
 
-/// How much a run with one bundle says about a run with another, Q16.16: all where they are equal.
+/// Returns the weight, in Q16.16, of evidence from the bundle class `of` for a run of the class `here`. It is 1 if they
+/// are equal.
 pub fn bundle_weight(of: BundleClass, here: BundleClass, params: &Params) -> i64 {
     if of == here {
         fixed::ONE
@@ -37,9 +38,9 @@ pub fn bundle_weight(of: BundleClass, here: BundleClass, params: &Params) -> i64
     }
 }
 
-/// The sums at a key at a time; `weight` says how far an origin is believed, Q16.16.
+/// Returns the evidence at a key, decayed to `now`. `weight` gives the trust in an origin, in Q16.16.
 ///
-/// Whole numbers are summed, so the order of origins plays no part.
+/// The sums are integers, so the order of origins does not matter.
 pub fn at(
     replica: &Replica,
     key: &CellKey,
@@ -54,7 +55,7 @@ pub fn at(
     total.evidence()
 }
 
-/// Sums in Q16.16.
+/// An accumulator of evidence, in Q16.16.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Total {
     n: i64,
@@ -66,7 +67,7 @@ impl Total {
     pub(super) fn add(&mut self, sums: Sums, weight: i64) {
         let n = i64::from(sums.n);
         let y = i64::from(sums.y);
-        // An advantage beyond -1 and 1 per run can be no observation.
+        // No real observation gives an advantage beyond ±2 per run.
         let adv = sums.adv.clamp(-2 * n, 2 * n);
         if weight == fixed::ONE {
             self.n += n;
@@ -89,12 +90,12 @@ impl Total {
 }
 
 impl Evidence {
-    /// The mean outcome; `None` without runs.
+    /// Returns the mean outcome, or `None` if there are no runs.
     pub fn mean(&self) -> Option<f64> {
         (self.n > 0.0).then(|| (self.y / self.n).clamp(0.0, 1.0))
     }
 
-    /// Both together.
+    /// Returns the sum of both.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -104,7 +105,7 @@ impl Evidence {
         }
     }
 
-    /// What is in this and not in `part`.
+    /// Returns this evidence minus `part`.
     #[must_use]
     pub fn without(self, part: Self) -> Self {
         Self {
@@ -114,7 +115,7 @@ impl Evidence {
         }
     }
 
-    /// The same evidence, worth no more runs than this.
+    /// Scales the evidence down to at most `runs` runs.
     #[must_use]
     pub fn at_most(self, runs: f64) -> Self {
         if self.n <= runs {

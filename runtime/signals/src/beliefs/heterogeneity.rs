@@ -1,10 +1,10 @@
-//! Pooling: how much evidence from elsewhere may count, where origins honestly differ.
+//! Estimates the heterogeneity between origins, which limits the weight of remote evidence.
 //!
-//! What works for others works here only as far as their work is alike. How alike it is shows in the evidence itself:
-//! means of one signal at different origins differ by chance, and by what their work differs. The second part, tau², is
-//! estimated from the first; evidence from elsewhere then counts for at most 0.25 / tau² runs, for beyond that many the
-//! difference between origins outweighs the noise of runs. Rejected: a cap that is set by hand, which is wrong by a
-//! factor of twenty on one side or the other.
+//! Remote evidence applies here only to the extent that the origins' work is alike. A signal's means at different
+//! origins differ by chance, and by the differences in their work. The second component, tau², is estimated from the
+//! excess over the first. Remote evidence then counts for at most 0.25 / tau² runs, because beyond that the variance
+//! between origins outweighs the sampling noise. A fixed cap is not used, because it would be off by a factor of twenty
+//! in one direction or the other.
 
 use std::collections::BTreeMap;
 
@@ -15,22 +15,22 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// Least runs of an origin at a key for its mean to be compared.
+/// Minimum number of runs of an origin at a key for its mean to be compared.
 const RUNS_MIN: f64 = 2.0;
 
 /// Sums over the keys of one scope, for the estimator of `DerSimonian` and Laird (1986).
 #[derive(Debug, Clone, Copy, Default)]
 struct Spread {
-    /// Weighted squared deviations of origins' means.
+    /// Cochran's Q: the weighted squared deviations of the origins' means.
     q: f64,
-    /// What they are expected to be where origins do not differ.
+    /// The degrees of freedom, which is the expected `q` if origins do not differ.
     degrees: f64,
-    /// By how much they rise per unit of tau².
+    /// The increase in the expected `q` per unit of tau².
     slope: f64,
 }
 
-/// Most runs that evidence from elsewhere counts for, by scope; infinite where nothing says that origins differ.
-/// `counts` says which entries are compared: those of past regimes differ from today's wherever something has changed.
+/// Returns the cap on remote evidence for each scope, in runs. It is infinite if origins show no difference. `counts`
+/// selects the cells to compare, because cells of past regimes differ from current ones after any change.
 pub fn caps(
     replica: &Replica,
     counts: impl Fn(&CellKey, Origin, &Cell) -> bool,
@@ -56,7 +56,7 @@ pub fn caps(
         .collect()
 }
 
-/// Adds what the origins' runs and outcomes at one key say of the spread between origins.
+/// Adds the origins' (runs, outcome sum) pairs at one key to the sums.
 fn add(spread: &mut Spread, counts: &[(f64, f64)]) {
     if counts.len() < 2 {
         return;
@@ -72,7 +72,7 @@ fn add(spread: &mut Spread, counts: &[(f64, f64)]) {
 }
 
 fn cap(spread: Spread, params: &Params) -> f64 {
-    // One standard error is given to chance, so that origins which do not differ are not kept apart by it.
+    // Subtract one standard error, so that chance alone does not separate identical origins.
     let excess = spread.q - spread.degrees - (2.0 * spread.degrees).sqrt();
     if excess <= 0.0 {
         return f64::INFINITY;

@@ -1,13 +1,13 @@
-//! Lifecycle: where a signal stands. A reading of its evidence, with its reasons, never a field that is set.
+//! The lifecycle state of a signal, with its reasons. The state is computed from the evidence and never stored.
 //!
-//! A new signal is on probation until its users' outcomes are known. It becomes active when enough runs of
-//! several origins say that it helps, and is quarantined when they say that it harms. The evidence of a quarantined
-//! signal fades like all other, so a wrong judgement is no last one. Rejected: states that are replicated, for then a
-//! wrong rule has to be repaired in the data of every node.
+//! A new signal is on probation until the outcomes of its runs are known. It becomes active when enough runs from
+//! several origins show that it helps, and is quarantined when they show that it harms. The evidence of a quarantined
+//! signal decays like any other, so a wrong judgement is not final. States are not replicated, because a wrong rule
+//! would then have to be repaired in the data of every node.
 //!
-//! An origin that works alone in a scope has no other to confirm it. There distinct runs take the place of distinct
-//! origins: each is a receipt of its own, and the run in which a signal was born never counts for it. Once a second
-//! origin has made [`RUNS_MIN`] runs in the scope, its evidence is asked for, too.
+//! An origin that works alone in a scope has no peer to confirm a signal. Distinct runs then substitute for distinct
+//! origins: each has its own receipt, and the run that proposed a signal never counts for it. Once a second origin has
+//! [`RUNS_MIN`] runs in the scope, its evidence is required too.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -28,68 +28,69 @@ use crate::facts::replica::Replica;
 use crate::facts::replica::notes;
 use crate::params::Params;
 
-/// Probability of a gain from which a signal is active.
+/// Minimum probability of a gain for a signal to be active.
 pub const ACTIVE_FROM: f64 = 0.8;
 
-/// Probability of a loss from which it is quarantined.
+/// Minimum probability of a loss for a signal to be quarantined.
 pub const QUARANTINE_FROM: f64 = 0.95;
 
-/// Least runs, and least origins or tenants, for a signal to become active.
+/// Minimum number of runs for a signal to become active.
 pub const RUNS_MIN: f64 = 8.0;
-/// See [`RUNS_MIN`].
+/// Minimum number of origins or tenants that must have used a signal for it to become active.
 pub const VOICES_MIN: usize = 2;
 
-/// Most nodes that show a signal on probation, each to one run at a time.
+/// Maximum number of nodes that show a signal on probation, each to one run at a time.
 pub const PROBATION_SEATS: usize = 24;
 
-/// A lesson is quarantined if at most this share of this many runs that it concerned succeeded, in a kind that does much better.
+/// A lesson is quarantined if it concerned at least `FUTILE_RUNS` runs and at most this share succeeded, while its
+/// kind's success rate is at least `KIND_SUCCESS_MIN`.
 const FUTILE_SUCCESS_MAX: f64 = 0.05;
 const FUTILE_RUNS: f64 = 16.0;
 const KIND_SUCCESS_MIN: f64 = 0.3;
 
-/// Runs below which nothing is left of a signal's evidence.
+/// A signal's evidence counts as fully decayed below this many runs.
 const FADED: f64 = 1.0 / 64.0;
 
-/// Half-lives that a signal without any evidence is kept on probation for.
+/// The number of half-lives for which a signal without evidence stays on probation.
 const UNUSED_HALF_LIVES: u64 = 4;
 
-/// Why a signal stands where it stands.
+/// A reason for a signal's state.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Reason {
-    /// A tombstone lies on it.
+    /// It has a tombstone.
     Revoked,
     /// An operator has pinned it.
     Pinned,
-    /// This lesson replaces it.
+    /// The given lesson supersedes it.
     Superseded(SignalId),
-    /// An earlier version derived it by negating advice.
+    /// An earlier release derived it by negating advice.
     Negation,
     /// It helps the tasks of its kind that it does not resemble.
     Convention,
     /// Almost all tasks that it concerned have failed.
     Futile,
-    /// How many incidents of harm were seen, and by how many origins.
+    /// It has caused harm.
     Harmed {
-        /// Incidents.
+        /// The number of incidents.
         incidents: u32,
-        /// Origins that saw one.
+        /// The number of origins that reported one.
         origins: usize,
     },
     /// The probability that it makes runs worse.
     Worsens(f64),
     /// The probability that it makes runs better.
     Improves(f64),
-    /// Runs that it is known from, decayed and weighed.
+    /// The decayed and weighted number of runs in its evidence.
     Runs(f64),
-    /// Distinct origins of the reader's tenant that have used it.
+    /// The number of origins of the reader's tenant that have used it.
     Origins(usize),
-    /// Distinct tenants that have used it; counts where it was not born in the reader's tenant.
+    /// The number of tenants that have used it. Applies if another tenant authored it.
     Tenants(usize),
-    /// One origin works alone in the scope; its runs count instead.
+    /// Only one origin works in the scope, so its runs confirm each other.
     Alone,
-    /// No run has used it lately.
+    /// No run has used it recently.
     Faded,
-    /// The replica does not hold it.
+    /// It is not in the replica.
     Unknown,
 }
 
@@ -117,18 +118,17 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Where a signal stands for one reader, and why.
+/// A signal's state for one reader, with the reasons.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SignalStatus {
-    /// Where.
     pub state: SignalState,
-    /// Why, the decisive reason first.
+    /// The reasons for the state, the decisive one first.
     pub reasons: Vec<Reason>,
-    /// What it is expected to add to a run, by all evidence of its scope.
+    /// The expected gain per run, from all evidence in the signal's scope.
     pub posterior: Posterior,
 }
 
-/// Where a signal stands for the reader of this view.
+/// Computes a signal's state for the reader of `view`.
 pub fn state(
     replica: &Replica,
     view: &BeliefCache,
@@ -192,9 +192,9 @@ pub fn state(
     standing(state, reasons, posterior)
 }
 
-/// Whether this node may show a signal on probation to one more run, where `waiting` of its runs with it have not
-/// ended. Of a tenant's fleet larger than [`PROBATION_SEATS`] the nodes whose hashes with the signal are smallest may;
-/// so the bound holds over the whole fleet although no node is asked.
+/// Whether this node may show a signal on probation to one more run, given `waiting` unfinished runs with it. Only the
+/// [`PROBATION_SEATS`] nodes of the tenant with the smallest hashes for the signal may (rendezvous hashing), so the
+/// limit holds across the fleet without coordination.
 pub fn has_seat(replica: &Replica, signal: &Signal, own: Origin, waiting: usize) -> bool {
     if waiting > 0 {
         return false;
@@ -215,21 +215,21 @@ pub fn has_seat(replica: &Replica, signal: &Signal, own: Origin, waiting: usize)
     before.count() < PROBATION_SEATS
 }
 
-/// What is on record of one signal at its own scope, which contains the runs of the scopes below.
+/// The evidence for one signal in its own scope, which includes the runs of descendant scopes.
 #[derive(Debug, Default)]
 struct Record {
-    /// Runs, outcomes and advantages, weighed.
+    /// The weighted sums of runs, outcomes and advantages.
     n: f64,
     y: f64,
     adv: f64,
-    /// Runs, believed or not.
+    /// The unweighted number of runs, including those from untrusted origins.
     claimed: f64,
-    /// Believed origins that have used it.
+    /// The trusted origins that have used the signal.
     users: BTreeSet<Origin>,
     incidents: u32,
     own_incidents: u32,
     harmed: BTreeSet<Origin>,
-    /// Believed origins that work in the scope, and those of them that have worked there for a while.
+    /// The trusted origins that work in the scope. `settled` holds the ones with at least `RUNS_MIN` runs.
     active: BTreeSet<Origin>,
     settled: BTreeSet<Origin>,
     /// A lesson's comparisons on the tasks that it matched, and on the others.
@@ -290,7 +290,7 @@ impl Record {
         let ReadContext {
             view, now, params, ..
         } = reading.by;
-        // Where a signal stands outlasts an alarm, so one node's votes do not move it.
+        // A signal's state outlasts an alarm, so it must not depend on one node's votes.
         let regime = view.carried(key.scope, key.signal);
         let bound = LazyCell::new(|| view.bound(key));
         for (origin, cell) in reading.replica.cells(key) {
@@ -311,7 +311,7 @@ impl Record {
             self.n += weight * n;
             self.y += weight * fixed::to_f64(i64::from(sums.y));
             self.adv += weight * fixed::to_f64(sums.adv).clamp(-2.0 * n, 2.0 * n);
-            // A bound on what an origin's runs count for does not make it less of a user.
+            // An origin counts as a user even if its runs are capped.
             if believed * n >= 0.5 {
                 self.users.insert(origin);
             }
@@ -339,7 +339,8 @@ impl Record {
         }
         if signal.body.text().is_none() {
             let worsens = 1.0 - self.advantage(params).above(0.0);
-            // A choice among models is one between prices, too: one that does worse than the dearest may be the better one.
+            // Model choice also weighs price, so a model that does worse than the most expensive one may still be the
+            // better choice.
             if worsens >= QUARANTINE_FROM && !route::is_choice(&signal.body) {
                 return Some((SignalState::Quarantined, Reason::Worsens(worsens)));
             }
@@ -380,7 +381,7 @@ impl Record {
         }
     }
 
-    /// The gain by the evidence of this scope alone, as normal prior and normal noise have it.
+    /// Returns the posterior gain from this scope's evidence alone, assuming a normal prior and normal noise.
     fn advantage(&self, params: &Params) -> Posterior {
         let mean = (self.y + 1.0) / (self.n + 2.0);
         let noise = (mean * (1.0 - mean)).clamp(params.noise_var / 25.0, params.noise_var);
@@ -393,7 +394,8 @@ impl Record {
         }
     }
 
-    /// Whether enough incidents were seen by enough of those who work here; the reader's own are enough by themselves.
+    /// Whether a quorum of the scope's active origins has reported enough incidents. The reader's own incidents need no
+    /// quorum.
     fn is_harmful(&self, own: Origin) -> bool {
         let seen = self.incidents >= HARM_MAX && regime::carries(own.tenant, &self.harmed, &self.active);
         seen || self.own_incidents >= HARM_MAX
@@ -405,7 +407,7 @@ impl Record {
         signal.author != Origin::BUILTIN && is_old && self.claimed < FADED
     }
 
-    /// Whether others than the first have confirmed it, and who.
+    /// Returns whether enough distinct origins or tenants have used the signal, and the reason to report.
     fn confirmed(&self, signal: &Signal, own: Origin) -> (bool, Reason) {
         let tenants: BTreeSet<u128> = self.users.iter().map(|origin| origin.tenant).collect();
         let is_foreign = signal.author.tenant != own.tenant && signal.author != Origin::BUILTIN;

@@ -1,7 +1,7 @@
 //! Pins: an operator's decision that a tenant's runs are shown a lesson regardless of its evidence.
 //!
-//! A pin is a fact of its own kind, which older versions forward unread. The latest decision of any of the tenant's nodes holds.
-//! Such facts fade, so nodes write a pin again, with the time of its decision, until it is lifted.
+//! A pin is an extension fact, which older releases forward unread. The latest decision from any of the tenant's nodes
+//! wins. Such facts expire, so nodes rewrite a pin, with its original decision time, until it is removed.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +10,16 @@ use anthill_contracts::id::SignalId;
 use crate::facts::fact::{Other, PIN_KIND};
 use crate::facts::replica::Replica;
 
-/// A decision to pin or unpin. The greater of two holds.
+/// A decision to pin or unpin a lesson. The greater of two decisions wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Decision {
-    /// When it was made, in milliseconds since 1970.
+    /// The Unix time of the decision, in milliseconds.
     pub at: u64,
-    /// Whether the lesson is pinned.
     pub is_pinned: bool,
 }
 
 impl Decision {
-    /// Returns the fact that states it.
+    /// Returns the fact that records this decision for `signal`.
     pub fn about(self, signal: SignalId) -> Other {
         Other {
             kind: PIN_KIND,
@@ -39,7 +38,7 @@ pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(Deci
     let decisions = own.filter_map(|(_, other)| {
         let (at, flag) = other.content.split_first_chunk()?;
         let decision = Decision {
-            // A decision from the future could never be overridden.
+            // Clamp the time, because a future-dated decision could never be overridden.
             at: u64::from_be_bytes(*at).min(other.at),
             is_pinned: flag == [1],
         };

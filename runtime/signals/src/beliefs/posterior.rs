@@ -1,27 +1,28 @@
-//! The posterior: what a signal is expected to add to an outcome, and how sure that is.
+//! The posterior distribution of a signal's gain.
 //!
-//! A scope leans on the scope above it as on a few runs of its own, so a special kind of task starts with what is known
-//! of the general one. Rejected: helpful and harmful counters, which praise whatever is shown for easy tasks, and the
-//! mean outcome with the signal, which is not comparable between signals that are shown for different tasks.
+//! A scope is shrunk toward its parent, which counts as a few of its own runs, so a specific kind of task starts from
+//! the estimate for the general one. Counters of helpful and harmful runs are not used, because they favor signals that
+//! are shown for easy tasks. Nor is the mean outcome with the signal, which is not comparable between signals that are
+//! shown for different tasks.
 
 use crate::beliefs::evidence::Evidence;
 use crate::params::Params;
 
-/// What a signal is expected to add to an outcome between 0 and 1.
+/// A normal posterior of the gain that a signal adds to an outcome between 0 and 1.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Posterior {
     /// The expected gain.
     pub mean: f64,
-    /// Its standard deviation.
+    /// The standard deviation of the gain.
     pub sd: f64,
-    /// Runs that it is known from in this scope, decayed and weighed.
+    /// The decayed and weighted number of runs in this scope.
     pub runs: f64,
-    /// What these runs contribute to the inverse variance.
+    /// The precision (inverse variance) that these runs contribute.
     pub seen: f64,
 }
 
 impl Posterior {
-    /// Before anything is known.
+    /// Returns the prior.
     pub const fn prior(params: &Params) -> Self {
         Self {
             mean: 0.0,
@@ -31,8 +32,8 @@ impl Posterior {
         }
     }
 
-    /// The same after as many runs more, seen elsewhere, with this gain. They are no runs of the scope, and draws stay as
-    /// wide as for whatever is concluded from elsewhere.
+    /// Returns the posterior after `runs` external runs with a mean gain of `gain`. They do not count as runs of this
+    /// scope, so samples stay as wide as for any borrowed evidence.
     #[must_use]
     pub fn leaning(self, runs: f64, gain: f64, params: &Params) -> Self {
         let own = self.sd.powi(2).recip();
@@ -44,7 +45,7 @@ impl Posterior {
         }
     }
 
-    /// What is expected after this evidence.
+    /// Returns the posterior after observing `evidence`.
     #[must_use]
     pub fn after(self, evidence: Evidence, params: &Params) -> Self {
         let noise = noise(evidence, params);
@@ -58,7 +59,7 @@ impl Posterior {
         }
     }
 
-    /// The probability that the gain lies above a value, if it is normally distributed.
+    /// Returns the probability that the gain exceeds `value`.
     pub fn above(&self, value: f64) -> f64 {
         if self.sd <= 0.0 {
             return f64::from(u8::from(self.mean > value));
@@ -67,13 +68,13 @@ impl Posterior {
     }
 }
 
-/// The variance of one outcome around its expectation: that of its mean, which two imagined runs keep off the ends.
+/// Returns the variance of one outcome, estimated from the Laplace-smoothed mean.
 pub(crate) fn noise(evidence: Evidence, params: &Params) -> f64 {
     let mean = (evidence.y.max(0.0) + 1.0) / (evidence.n + 2.0);
     (mean * (1.0 - mean)).clamp(params.noise_var / 25.0, params.noise_var)
 }
 
-/// The standard normal distribution function (Abramowitz and Stegun 1964, 26.2.17; off by less than 1e-7).
+/// The standard normal CDF (Abramowitz and Stegun 1964, 26.2.17; error below 1e-7).
 fn normal_below(z: f64) -> f64 {
     let t = 1.0 / (1.0 + 0.231_641_9 * z.abs());
     let series = [

@@ -1,12 +1,12 @@
-//! The regime: an event-driven loss of memory for signals whose worth has changed.
+//! Regimes: event-driven forgetting for signals whose value has drifted.
 //!
-//! Constant forgetting is dear while nothing changes and slow when something does. So each origin compares what a
-//! signal has done of late with what it did before; where they differ too much to be chance, it votes for a new regime
-//! of that signal. The effective regime is a rank among the votes of the trusted origins that are active in the scope,
-//! more than a third of them, so neither a few false alarms nor liars can make the fleet forget; and however many nodes
-//! another tenant claims to have, they cannot carry a vote for the reader's own. One broken signal is a matter of its
-//! own. Whether the scope has turned with it is voted for apart, under an id that stands for the scope as a whole, and
-//! once that is carried its siblings' evidence is cut, too.
+//! Constant forgetting is costly while nothing changes, and slow when something does. So each origin compares a
+//! signal's recent results with its earlier ones, and votes for a new regime of that signal if the difference is
+//! significant. The effective regime is the highest one that more than a third of the scope's trusted, active origins
+//! have voted for. Neither a few false alarms nor dishonest nodes can thus make the fleet forget, and another tenant
+//! cannot win a vote for the reader's tenant, however many nodes it claims. One signal's drift affects only that
+//! signal. A change of the whole scope is voted on separately, under an ID that represents the scope. Once that vote
+//! passes, the evidence of all the scope's signals is discounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,17 +18,17 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// Which evidence of a signal is of today. Older evidence counts less.
+/// The current regime of a signal. Evidence from earlier regimes is discounted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Regime {
-    /// How often the signal itself has broken.
+    /// The number of times that the signal itself has drifted.
     pub own: u8,
-    /// How often the scope around it has turned.
+    /// The number of times that its whole scope has changed.
     pub era: u8,
 }
 
 impl Regime {
-    /// What an entry is worth in this regime, Q16.16.
+    /// Returns the weight of a cell in this regime, in Q16.16.
     pub fn keep(self, cell: &Cell, params: &Params) -> i64 {
         if self.own > cell.regime {
             return 0;
@@ -39,21 +39,21 @@ impl Regime {
         fixed::from_f64(params.sibling_keep.powi(i32::from(self.era - cell.era)))
     }
 
-    /// Whether an entry is of an earlier regime.
+    /// Whether a cell is from an earlier regime.
     pub const fn is_past(self, cell: &Cell) -> bool {
         self.own > cell.regime || self.era > cell.era
     }
 
-    /// An entry of an earlier regime as it counts in this one: earlier runs are worth what [`Regime::keep`] says, and late
-    /// ones as much as earlier ones did not foretell how they came out.
+    /// Discounts a cell from an earlier regime to this one. Older runs are weighted by [`Regime::keep`], and recent
+    /// runs by the degree to which the older ones failed to predict them.
     ///
-    /// For about a fast half-life after a change, most late runs are from before it. Rejected: to keep them whole; the
-    /// sooner a change is seen, the longer they speak for what has just failed. And to keep nothing: then the fleet has to
-    /// try anew what it has just seen fail, and that costs more rounds than to see it.
+    /// For about one fast half-life after a change, most recent runs still predate it. If they counted fully, the
+    /// sooner a change is detected, the longer they would support the signal that just failed. If they were dropped,
+    /// the fleet would have to retry what it has just seen fail, which takes more rounds than the detection.
     #[must_use]
     pub fn cut(self, cell: Cell, params: &Params) -> Cell {
         let keep = self.keep(&cell, params);
-        // Any origin may claim any number here.
+        // Saturate, because an origin can claim any values here.
         let earlier = Sums {
             n: cell.slow.n.saturating_sub(cell.fast.n),
             y: cell.slow.y.saturating_sub(cell.fast.y),
@@ -77,19 +77,19 @@ impl Regime {
     }
 }
 
-/// Late runs, a success counted by the share of earlier runs that failed, and a failure by the share of those that
-/// succeeded; all of them where nothing is earlier.
+/// Weights the recent runs by their surprise: a success by the earlier failure rate, and a failure by the earlier
+/// success rate. Returns them unchanged if there are no earlier runs.
 fn unforeseen(late: Sums, earlier: Sums) -> Sums {
     if earlier.n == 0 {
         return late;
     }
     let [runs, good, late_runs, late_good] =
         [earlier.n, earlier.y, late.n, late.y].map(|sum| fixed::to_f64(sum.into()));
-    // Two imagined runs keep the mean off the ends. Another origin may claim more successes than runs.
+    // Laplace smoothing. The result is capped because a remote origin may claim more successes than runs.
     let mean = ((good + 1.0) / (runs + 2.0)).min(1.0);
     let y = late_good * (1.0 - mean);
     let n = y + (late_runs - late_good).max(0.0) * mean;
-    // What earlier runs yielded beyond what the signal added.
+    // The mean outcome of the earlier runs, minus the signal's advantage.
     let without = (good - fixed::to_f64(earlier.adv)) / runs;
     let sum = |value: f64| u32::try_from(fixed::from_f64(value)).unwrap_or(u32::MAX);
     Sums {
@@ -102,23 +102,23 @@ fn unforeseen(late: Sums, earlier: Sums) -> Sums {
 /// The regimes of one scope.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ScopeRegimes {
-    /// Signals that have broken, and how often.
+    /// The number of drifts of each signal that has drifted.
     broken: BTreeMap<SignalId, u8>,
     era: u8,
 }
 
-/// How many votes a new regime needs where this many origins are active: more than a third.
+/// Returns the number of votes that a new regime needs: more than a third of `active`.
 pub const fn quorum(active: usize) -> usize {
     active / 3 + 1
 }
 
-/// Whether the voters among the active origins of a scope are enough for a reader of tenant `own`: more than a third.
+/// Whether the `voters` among a scope's `active` origins form a quorum for a reader of the tenant `own`.
 ///
-/// Where the reader's own tenant works, its nodes are the measure, and all the nodes of another tenant together add at
-/// most a third of the quorum, however many it claims to have. Where it does not, each tenant has one voice, which it
-/// raises when more than a third of its nodes do.
+/// If the reader's tenant is active in the scope, the quorum is more than a third of its nodes, and each other tenant
+/// contributes at most a third of that quorum, however many nodes it claims. Otherwise each tenant has one vote, which
+/// it casts if more than a third of its nodes do.
 pub fn carries(own: u128, voters: &BTreeSet<Origin>, active: &BTreeSet<Origin>) -> bool {
-    // By tenant: how many vote, and how many might.
+    // (voters, active origins) by tenant.
     let mut seats: BTreeMap<u128, (usize, usize)> = BTreeMap::new();
     for origin in active {
         let seat = seats.entry(origin.tenant).or_default();
@@ -134,17 +134,17 @@ pub fn carries(own: u128, voters: &BTreeSet<Origin>, active: &BTreeSet<Origin>) 
     own_votes + others >= needed
 }
 
-/// Whose votes count, for a reader of one tenant.
+/// The origins whose votes count for a reader of one tenant.
 #[derive(Debug, Clone, Copy)]
 pub struct Electorate<F> {
-    /// The reader's tenant. Its own nodes are the measure where it works; see [`carries`].
+    /// The reader's tenant. If it is active in a scope, its nodes define the quorum; see [`carries`].
     pub tenant: u128,
-    /// Who has a say at all.
+    /// Returns whether an origin may vote.
     pub trusted: F,
 }
 
 impl ScopeRegimes {
-    /// The regimes of a scope by the votes of those who are trusted and active in it.
+    /// Computes a scope's regimes from the votes of its trusted, active origins.
     pub fn of(
         replica: &Replica,
         scope: ScopeId,
@@ -160,7 +160,7 @@ impl ScopeRegimes {
         })
     }
 
-    /// The regimes of a scope if two votes were enough, however many there are.
+    /// Computes a scope's regimes as if two votes were a quorum in a fleet of any size.
     #[cfg(test)]
     pub fn with_quorum_of_two(
         replica: &Replica,
@@ -175,7 +175,8 @@ impl ScopeRegimes {
         Self::counted(&votes, scope, |voters| voters.len() >= 2)
     }
 
-    /// The regimes that are carried: for each signal the largest whose voters, with those for a larger one, are enough.
+    /// Counts the votes. A signal's regime is the highest one whose voters, together with the voters for higher ones,
+    /// form a quorum.
     fn counted(votes: &Votes, scope: ScopeId, carries: impl Fn(&BTreeSet<Origin>) -> bool) -> Self {
         let mut broken: BTreeMap<SignalId, u8> = votes
             .iter()
@@ -196,7 +197,7 @@ impl ScopeRegimes {
         Self { broken, era }
     }
 
-    /// The same where these votes are taken for carried as well.
+    /// Returns the regimes as if `votes` had also reached the quorum.
     #[must_use]
     pub fn acting_on(mut self, scope: ScopeId, votes: &[(SignalId, u8)]) -> Self {
         let turn = turn_of(scope);
@@ -211,37 +212,39 @@ impl ScopeRegimes {
         self
     }
 
-    /// Whether nothing has ever broken here.
+    /// Whether neither the scope nor any of its signals has ever drifted.
     pub fn is_calm(&self) -> bool {
         self.broken.is_empty() && self.era == 0
     }
 
-    /// How often the scope has turned.
+    /// Returns the number of times that the whole scope has changed.
     pub const fn era(&self) -> u8 {
         self.era
     }
 
-    /// The signals that have broken, by id.
+    /// Returns the signals that have drifted, in ID order.
     pub fn broken(&self) -> impl Iterator<Item = SignalId> {
         self.broken.keys().copied()
     }
 
-    /// The regime of one signal.
+    /// Returns the regime of one signal.
     pub fn of_signal(&self, signal: SignalId) -> Regime {
         let own = self.broken.get(&signal).copied().unwrap_or_default();
         Regime { own, era: self.era }
     }
 }
 
-/// What stands in votes for a scope as a whole: a new regime of it says that the scope has turned.
+/// Returns the pseudo signal ID that represents a whole scope in votes. A new regime of it means that the scope has
+/// changed.
 pub fn turn_of(scope: ScopeId) -> SignalId {
     SignalId::of_parts(&[b"turn of a scope", &scope.0.to_le_bytes()])
 }
 
-/// Of each signal the regimes that are voted for, and by whom.
+/// The (regime, voter) pairs for each signal.
 type Votes = BTreeMap<SignalId, Vec<(u8, Origin)>>;
 
-/// The votes of a scope's trusted and active origins, and all such origins; `None` where no origin has voted.
+/// Returns the votes of a scope's trusted, active origins, and the set of these origins. Returns `None` if no origin
+/// has voted.
 fn votes(
     replica: &Replica,
     scope: ScopeId,
@@ -250,7 +253,7 @@ fn votes(
     trusted: impl Fn(Origin) -> bool,
 ) -> Option<(Votes, BTreeSet<Origin>)> {
     let cells = replica.scope_cells(scope);
-    // Most scopes are calm, and this is asked before every use.
+    // Fast path: this runs before every use, and scopes rarely have votes.
     if cells.clone().all(|(_, cell)| cell.votes.is_empty()) {
         return None;
     }

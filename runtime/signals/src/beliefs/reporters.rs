@@ -1,9 +1,9 @@
 //! Trust in the API keys that report outcomes to one node.
 //!
-//! Other nodes judge a node as a whole, and a node believes itself, so it has to screen its reporters before it writes evidence. It
-//! compares the advantages that each key reports for a signal with those of the other keys in the scope tree. As with nodes, this
-//! needs a majority: of fewer than three established keys, all are believed. When a key loses trust, its recent reports are
-//! taken back. The tallies are not stored.
+//! Other nodes judge a node as a whole, and a node trusts its own evidence, so it must screen its reporters before it
+//! writes any. It compares the advantages that each key reports for a signal with the reports of the other keys in the
+//! scope tree. As with nodes, this needs a majority: with fewer than three established keys, all are trusted. When a
+//! key loses trust, its recent reports are retracted. The tallies are not persisted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,35 +16,35 @@ use crate::facts::fact::ScopeId;
 /// Half-life of the tallies.
 const HALF_LIFE_MS: f64 = 24.0 * 60.0 * 60.0 * 1000.0;
 
-/// Reports that make a key established, and the established keys that make a majority possible.
+/// The number of reports that make a key established. A majority needs `ESTABLISHED_MIN` such keys.
 const ESTABLISHED_RUNS: f64 = 4.0;
 const ESTABLISHED_MIN: usize = 3;
 
-/// A key's opinion of a signal is its mean over about this many reports, so volume gives it no more say.
+/// A key's mean for a signal covers about this many reports, so more volume gives it no more influence.
 const WINDOW_RUNS: f64 = 30.0;
 
 /// The difference in advantage that honest keys may have, because their tasks differ.
 const TOLERANCE: f64 = 0.15;
 
-/// Variance of one outcome, at most.
+/// The maximum variance of one outcome.
 const NOISE: f64 = 0.25;
 
-/// Standard deviations of disagreement from which a key is distrusted.
+/// The z-score of disagreement above which a key is distrusted.
 const DISTRUST_Z: f64 = 3.0;
 
-/// Where other keys report on a signal too, a key's reports count up to this many, plus this many for each of theirs.
+/// If other keys also report on a signal, a key's counted reports are limited to this many, plus this many for each
+/// report of the others.
 const VOLUME_RUNS: f64 = 8.0;
 
-/// Limits of the pools and of the tallies in each. The least recently used half is dropped.
+/// Maximum number of pools, and of tallies per pool. At the limit, the least recently used half is dropped.
 const POOLS_MAX: usize = 256;
 const TALLIES_MAX: usize = 2048;
 
-/// Counted reports of a pool that can still be taken back.
+/// The number of counted reports per pool that can still be retracted.
 const RECENT_MAX: usize = 512;
 
-/// One outcome, as it is credited.
+/// A reported outcome, in the form in which it is credited.
 pub struct Report {
-    /// Its receipt.
     pub receipt_id: ReceiptId,
     /// The kind of task.
     pub scope: ScopePath,
@@ -56,19 +56,19 @@ pub struct Report {
     pub shown: Vec<Shown>,
     /// The class of evidence.
     pub class: EvidenceClass,
-    /// When it was reported, in milliseconds since 1970.
+    /// The Unix time of the report, in milliseconds.
     pub at: u64,
-    /// Its part of the reported gain.
+    /// The report's contribution to the benefit tally.
     pub scored: Option<crate::facts::tally::ScoredRun>,
 }
 
 impl Report {
-    /// Returns the outcome beyond what its signals were expected to add.
+    /// Returns the outcome minus the expected gains of the shown signals.
     fn rest(&self) -> f64 {
         debiased(self.y, self.class) - self.shown.iter().map(Shown::expected).sum::<f64>()
     }
 
-    /// Returns the advantage that it implies for each signal.
+    /// Returns the advantage that the report implies for each shown signal.
     fn advantages(&self) -> impl Iterator<Item = (SignalId, f64)> {
         let surprise = self.rest() - self.baseline;
         self.shown
@@ -77,7 +77,8 @@ impl Report {
             .map(move |shown| (shown.signal, surprise + shown.expected()))
     }
 
-    /// Returns the advantages, and one for each of its scopes: it moves their baselines even if it was shown nothing.
+    /// Returns the advantages, plus one entry per scope in the lineage, because a report moves the baselines even if no
+    /// signal was shown.
     fn claims(&self) -> Vec<(SignalId, f64)> {
         let scopes = self
             .scope
@@ -88,7 +89,7 @@ impl Report {
     }
 }
 
-/// The recent reports of all keys.
+/// The recent reports of all API keys, pooled by tenant and scope tree.
 #[derive(Default)]
 pub struct Reporters(BTreeMap<(u128, ScopeId), Pool>);
 
@@ -99,7 +100,7 @@ struct Pool {
     recent: VecDeque<(u64, Report)>,
     distrusted: BTreeSet<u64>,
     has_majority: bool,
-    /// Reports until the keys are judged again.
+    /// The number of reports until the keys are judged again.
     due_in: usize,
     at: u64,
 }
@@ -126,21 +127,21 @@ impl Tally {
 }
 
 impl Reporters {
-    /// Returns whether a key's reports in a scope are believed.
+    /// Returns whether a key's reports in a scope are trusted.
     pub fn trusts(&self, tenant: u128, scope: &ScopePath, reporter: &str) -> bool {
         let pool = self.0.get(&(tenant, ScopeId::tree_of(scope)));
         pool.is_none_or(|pool| !pool.distrusted.contains(&key_of(reporter)))
     }
 
-    /// Forgets a report that a verdict has replaced, so that it is not taken back twice.
+    /// Forgets a report that a verdict has replaced, so that it is not retracted twice.
     pub fn forget(&mut self, tenant: u128, scope: &ScopePath, receipt_id: ReceiptId) {
         if let Some(pool) = self.0.get_mut(&(tenant, ScopeId::tree_of(scope))) {
             pool.recent.retain(|(_, report)| report.receipt_id != receipt_id);
         }
     }
 
-    /// Notes a report, and returns whether it may count, and the earlier reports that count no longer. A rejected report is noted
-    /// too, so that a key can regain trust.
+    /// Records a report. Returns whether it may count, and the earlier reports to retract. A rejected report is
+    /// recorded too, so that a key can regain trust.
     pub fn admit(&mut self, tenant: u128, reporter: &str, report: Report) -> (bool, Vec<Report>) {
         if self.0.len() >= POOLS_MAX {
             let since = median(self.0.values().map(|pool| pool.at));
@@ -173,7 +174,7 @@ impl Reporters {
 }
 
 impl Pool {
-    /// Adds to a key's tallies, and returns the counted reports of the keys that are distrusted now.
+    /// Updates a key's tallies. Returns the counted reports of the keys that are now distrusted.
     fn note(&mut self, key: u64, claims: &[(SignalId, f64)], now: u64) -> Vec<Report> {
         self.at = now;
         if self.size >= TALLIES_MAX {
@@ -200,7 +201,7 @@ impl Pool {
             self.due_in -= 1;
             return Vec::new();
         }
-        // Judging takes time in proportion to the size.
+        // Judging is linear in the pool's size, so amortize it.
         self.due_in = self.size / 32;
         self.judge(now);
         if self.distrusted.is_empty() {
@@ -240,7 +241,7 @@ impl Pool {
         }
     }
 
-    /// Returns by how many standard deviations each trusted key disagrees with the other trusted keys: a chi-square test.
+    /// Returns the z-score of each trusted key's disagreement with the other trusted keys, from a chi-square test.
     fn disagreements(&self, now: u64) -> impl Iterator<Item = (u64, f64)> + use<> {
         let mut squares = BTreeMap::<u64, (f64, f64)>::new();
         for keys in self.tallies.values() {

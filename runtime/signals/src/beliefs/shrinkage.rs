@@ -1,19 +1,19 @@
-//! Shrinkage: how far what is known of a kind of task holds for the special kinds below it (partial pooling of siblings).
+//! Shrinkage: partial pooling of a signal's evidence across sibling scopes.
 //!
-//! A signal's gains in sibling scopes scatter around what it gains in the scope above them, with a variance tau². So a
-//! special scope expects of a signal what the siblings have seen of it, each counting for at most 0.25 / tau² runs: a
-//! sibling where it is shown all the time, because it is good there, does not speak for those where it is not.
+//! A signal's gains in sibling scopes scatter around its gain in their parent, with variance tau². A child scope's
+//! prior for a signal therefore comes from its siblings, each counting for at most 0.25 / tau² runs. So a sibling in
+//! which the signal is always shown, because it is good there, does not dominate the others.
 //!
-//! How large tau² is shows in the evidence itself. It is the value by which the siblings would best have foretold what
-//! the leader of each scope gains there (the predictive likelihood of a scope left out, maximal over a grid). Only leaders
-//! are asked, for what is chosen hangs on them. Rejected: moments of all means (`DerSimonian` and Laird 1986). Signals that
-//! lose are given up after a run or two and look alike everywhere, and where a kind of task is so easy that everything
-//! works, everything agrees; of both there is more than of leaders, and scopes that have nothing in common passed for kin.
-//! A likelihood is also not misled by learners that stop when they are unlucky.
+//! tau² is estimated from the evidence: a grid search maximizes the leave-one-out predictive likelihood of the gain of
+//! each scope's leader, its best signal. Only leaders are used, because they determine the choice. The method of
+//! moments over all means (`DerSimonian` and Laird 1986) is not used, because it makes unrelated scopes look alike:
+//! losing signals are abandoned after a run or two and look the same everywhere, all signals agree on very easy kinds
+//! of tasks, and both outnumber the leaders. A likelihood is also not misled by learners that stop after bad luck.
 //!
-//! One kind of task among many may still be unlike the others: what is worst everywhere else is best there. One tau² for all
-//! of them would say of it what it says of the others, and so surely that nothing else is ever tried. So each scope leans on
-//! its siblings only as far as it is likely to be one of them, by all signals that were seen there and elsewhere.
+//! One kind of task may still be an outlier, for which the worst signal elsewhere is the best. A single tau² would
+//! predict the same for it as for the others, so confidently that nothing else would be tried. Each scope therefore
+//! borrows from its siblings only in proportion to the probability that it resembles them, judged by all signals with
+//! evidence both there and elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,68 +26,68 @@ use crate::facts::fact::ScopeId;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// Least and most runs that a sibling scope is worth.
+/// The range of the grid search, as the weight of one sibling scope in runs.
 const RUNS: (f64, f64) = (0.3, 300.0);
 
-/// Values that are tried between the two.
+/// The number of steps in the grid search.
 const STEPS: u32 = 24;
 
-/// In how many leaders' stead the recommended number of runs speaks: it decides where there are none, and no more.
+/// The weight of the prior on tau², in leaders. It is small, so that it decides only if there are no leaders.
 const PRIOR_WEIGHT: f64 = 0.05;
 
-/// How likely a scope is taken to have nothing in common with its siblings before anything is known of it.
+/// The prior probability that a scope is an outlier, unrelated to its siblings.
 ///
-/// A scope leans on them as whole as ever until its evidence makes that likelier than it was. On recorded outcomes and
-/// made-up worlds that had no part in the idea, values from 0.1 to 0.3 came to the same.
+/// A scope borrows fully from its siblings until its evidence raises this probability above the prior. Values from 0.1
+/// to 0.3 performed the same on recorded outcomes and simulations that were not used in the design.
 const UNLIKE: f64 = 0.2;
 
-/// Least runs of a signal in a scope for its mean to be compared.
+/// Minimum number of runs of a signal in a scope for its mean to be compared.
 const RUNS_MIN: f64 = 1.0;
 
-/// Least runs that have come in since the last look for them to be read.
+/// Minimum number of runs since the estimates were computed for these runs to be used.
 const FRESH_MIN: f64 = 0.5;
 
-/// Over how many scopes runs are taken to be spread of which that is not known yet.
+/// The number of scopes over which new runs are assumed to be spread, if their distribution is unknown.
 const SPREAD: f64 = 8.0;
 
-/// What sibling scopes say of each other, as it was at the last look.
+/// The pooling estimates for each family of sibling scopes, as of the last view.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Shrinkage {
     families: BTreeMap<ScopeId, Siblings>,
 }
 
-/// The scopes right below one.
+/// The estimates for the children of one scope.
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Siblings {
     tau2: f64,
-    /// By signal, and by the bundle for which it is read.
+    /// The evidence by signal, and by the bundle class for which it is read.
     members: BTreeMap<(SignalId, BundleClass), Member>,
-    /// How far each scope is left to itself, 0 to 1, read for a bundle; see [`UNLIKE`].
+    /// The weight, from 0 to 1, with which each scope is treated as an outlier, by bundle class; see [`UNLIKE`].
     unlike: BTreeMap<(ScopeId, BundleClass), f64>,
 }
 
-/// What a signal adds in one scope.
+/// A signal's mean gain in one scope.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Mean {
     scope: ScopeId,
     gain: f64,
-    /// Its variance for the luck of runs.
+    /// The sampling variance of `gain`.
     variance: f64,
-    /// The share of successes, which two imagined runs keep off the ends.
+    /// The Laplace-smoothed success rate.
     success: f64,
 }
 
-/// One signal in all scopes of a family.
+/// The evidence for one signal across the scopes of a family.
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Member {
     means: Vec<Mean>,
-    /// The probability that two runs come from the same scope.
+    /// The probability that two of the signal's runs come from the same scope (Simpson's index).
     together: f64,
-    /// What was known in the scope above: it sums what is known in those below.
+    /// The parent scope's evidence when the means were computed. It includes that of the children.
     seen: Evidence,
 }
 
-/// A sum of means, each weighed by its inverse variance.
+/// An inverse-variance weighted sum of means.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sum {
     weight: f64,
@@ -100,7 +100,7 @@ impl Sum {
         self.mean += mean / variance;
     }
 
-    /// The sum without one of its means.
+    /// Returns the sum without one of its means.
     fn without(self, mean: f64, variance: f64) -> Self {
         Self {
             weight: self.weight - variance.recip(),
@@ -108,7 +108,7 @@ impl Sum {
         }
     }
 
-    /// The expectation and its variance, if this was expected before.
+    /// Returns the posterior mean and variance for a normal prior with this `mean` and `variance`.
     fn with(self, mean: f64, variance: f64) -> (f64, f64) {
         let precision = variance.recip() + self.weight;
         ((mean / variance + self.mean) / precision, precision.recip())
@@ -116,15 +116,14 @@ impl Sum {
 }
 
 impl Shrinkage {
-    /// Before anything is known.
+    /// Returns estimates without any evidence.
     pub const fn blank() -> Self {
         Self {
             families: BTreeMap::new(),
         }
     }
 
-    /// What the facts say to a reader; `slow` says what the reader makes of the evidence of a signal, read for a bundle, in
-    /// a scope.
+    /// Computes the estimates. `slow` returns the reader's evidence for a signal, bundle class and scope.
     pub fn of(
         replica: &Replica,
         params: &Params,
@@ -156,8 +155,8 @@ impl Shrinkage {
         Self { families }
     }
 
-    /// What is expected of a signal in the scope `below` before its own evidence there, if `prior` is expected of it in
-    /// the scope `above` before that scope's evidence, which is `known`.
+    /// Returns the prior for a signal in the child scope `below`. `prior` is its prior in the parent scope `above`, and
+    /// `known` is its evidence there.
     pub fn expected(
         &self,
         signal: SignalId,
@@ -173,12 +172,12 @@ impl Shrinkage {
         let member = family.and_then(|family| family.members.get(&(signal, bundle)));
         let mut sum = Sum::default();
         for mean in member.into_iter().flat_map(|member| &member.means) {
-            // What is known in the scope itself is added to what is expected, and must not count twice.
+            // The scope's own evidence is added to this prior later, and must not count twice.
             if mean.scope != below {
                 sum.add(mean.gain, tau2 + mean.variance);
             }
         }
-        // What came in since the last look is known by its sum alone.
+        // For runs since the estimates were computed, only the sum in the parent is known.
         let seen = member.map_or_else(Evidence::default, |member| member.seen);
         let fresh = known.without(seen);
         if fresh.n >= FRESH_MIN {
@@ -191,7 +190,7 @@ impl Shrinkage {
         let variance = within(tau2 + variance, params);
         let alone = family.and_then(|family| family.unlike.get(&(below, bundle)));
         let alone = alone.copied().unwrap_or(0.0);
-        // The mean and the variance of both cases together: it is a sibling, or it is not.
+        // The mean and variance of the mixture of both cases: the scope resembles its siblings, or is an outlier.
         let widest = params.prior_sd.powi(2);
         let apart = mean - prior.mean;
         let mixed = variance + alone * (widest - variance) + alone * (1.0 - alone) * apart.powi(2);
@@ -203,8 +202,8 @@ impl Shrinkage {
         }
     }
 
-    /// The success that is expected of a signal in the scope `below` by the word of its siblings, if `expected` is what the
-    /// scope above stands for: the mean over all of them, each with one voice, however many runs it has seen.
+    /// Returns a signal's expected success rate in the child scope `below`: the unweighted mean of its rates in the
+    /// sibling scopes and of `expected`, the estimate for the parent.
     pub fn success(
         &self,
         signal: SignalId,
@@ -223,7 +222,7 @@ impl Shrinkage {
         sum / voices
     }
 
-    /// Runs that each scope below this one is worth to its siblings.
+    /// Returns the weight, in runs, that each child of `above` has for its siblings.
     #[cfg(test)]
     fn runs(&self, above: ScopeId, params: &Params) -> Option<f64> {
         let family = self.families.get(&above)?;
@@ -232,7 +231,7 @@ impl Shrinkage {
 }
 
 impl Member {
-    /// A signal in the scopes of a family; `None` where it has hardly been shown.
+    /// Collects a signal's means in the scopes of a family, or returns `None` if no scope has enough runs.
     fn of(
         slow: impl Fn(ScopeId) -> Evidence,
         above: ScopeId,
@@ -261,24 +260,24 @@ impl Member {
     }
 }
 
-/// The mean gain, and its variance for the luck of runs.
+/// Returns the mean gain and its sampling variance.
 fn mean_of(evidence: Evidence, params: &Params) -> (f64, f64) {
     let mean = (evidence.adv / evidence.n).clamp(-1.0, 1.0);
     (mean, posterior::noise(evidence, params) / evidence.n)
 }
 
-/// The variance between siblings that belongs to the recommended number of runs.
+/// Returns the default tau², at which a sibling counts for `backoff_runs` runs.
 fn recommended(params: &Params) -> f64 {
     params.noise_var / params.backoff_runs.max(f64::MIN_POSITIVE)
 }
 
-/// A variance of gains: no gain is taken to be further from what is expected than gains are at all.
+/// Limits a variance of gains to less than the prior variance, by adding their precisions.
 fn within(variance: f64, params: &Params) -> f64 {
     (params.prior_sd.powi(-2) + variance.recip()).recip()
 }
 
-/// How far each scope is left to itself: as much likelier as it has become that it has nothing in common with its siblings, by
-/// how well these foretell what all signals gain there, beside what would be expected without them.
+/// Returns each scope's outlier weight: the rise of its outlier probability above the prior, scaled to the range from 0
+/// to 1. The likelihood ratio compares how well the siblings and the prior alone predict the gains of its signals.
 fn unlike(family: &Siblings, params: &Params) -> BTreeMap<(ScopeId, BundleClass), f64> {
     let widest = params.prior_sd.powi(2);
     let mut odds: BTreeMap<(ScopeId, BundleClass), f64> = BTreeMap::new();
@@ -305,13 +304,13 @@ fn unlike(family: &Siblings, params: &Params) -> BTreeMap<(ScopeId, BundleClass)
         .collect()
 }
 
-/// The log of the density of a mean gain where this is expected, up to a constant.
+/// Returns the log density of an observed mean gain under a normal prediction, up to a constant.
 fn log_density(own: &Mean, expected: f64, variance: f64) -> f64 {
     let variance = variance + own.variance;
     -(variance.ln() + (own.gain - expected).powi(2) / variance) / 2.0
 }
 
-/// The variance by which the siblings best foretell the leaders.
+/// Returns the tau² with which the siblings best predict the leaders' gains.
 fn tau2(members: &BTreeMap<(SignalId, BundleClass), Member>, params: &Params) -> f64 {
     let leaders = leaders(members);
     let expected = recommended(params);
@@ -333,7 +332,8 @@ fn tau2(members: &BTreeMap<(SignalId, BundleClass), Member>, params: &Params) ->
     best.map_or(expected, |(_, tau2)| tau2)
 }
 
-/// In each scope the signal that surely gains most there, if it is known elsewhere, too.
+/// Returns each scope's leader, the signal with the highest lower bound on its gain, if it also has evidence in another
+/// scope.
 fn leaders(members: &BTreeMap<(SignalId, BundleClass), Member>) -> Vec<(&Member, Mean)> {
     let mut leaders: BTreeMap<ScopeId, (&Member, Mean)> = BTreeMap::new();
     let sure = |mean: &Mean| mean.gain - mean.variance.sqrt();
@@ -349,7 +349,7 @@ fn leaders(members: &BTreeMap<(SignalId, BundleClass), Member>) -> Vec<(&Member,
     known_elsewhere.collect()
 }
 
-/// The log of the density by which the other scopes foretell a mean.
+/// Returns the leave-one-out log density of a scope's mean, as predicted from the other scopes.
 fn foretold(member: &Member, own: Mean, tau2: f64, params: &Params) -> f64 {
     let mut sum = Sum::default();
     for mean in member.means.iter().filter(|mean| mean.scope != own.scope) {

@@ -1,11 +1,13 @@
-//! Trust: how far each origin's claims are believed, judged by what everybody else has seen.
+//! Trust: the weight of each origin's evidence, judged against the evidence of all other origins.
 //!
-//! A liar must disagree with those who do not. So the claims of each origin are compared, key by key, with the
-//! pool of the others; who deviates more than chance allows counts less, and the pool is made anew without them, a few
-//! times over. How much is claimed cannot be checked so; it is bounded by what others can show. Only claims of the
-//! current regime are compared, for otherwise honest laggards of a turned world look like liars. Chosen: a reading that
-//! each node makes for itself from facts. Rejected: reputations that are gossiped, which liars would gossip, too, and a
-//! cap on strength alone, which does not ask whether a claim is true.
+//! A dishonest origin must disagree with the honest ones. So each origin's claims are compared, key by key, with the
+//! pool of the others. An origin that deviates more than chance allows is down-weighted, and the pool is rebuilt
+//! without it, for a few passes. The claimed volume cannot be checked in this way, so it is capped by the volume of
+//! other origins. Only claims of the current regime are compared, because honest origins that lag behind a change would
+//! otherwise look dishonest.
+//!
+//! Each node computes trust for itself from the facts. Reputations are not gossiped, because dishonest origins would
+//! gossip them too. A cap on volume alone is not enough, because it does not test whether a claim is true.
 
 use std::collections::BTreeMap;
 
@@ -23,17 +25,17 @@ mod consistency;
 pub use claims::{Claim, Claims, KeyClaims};
 pub use consistency::{Verdict, judge};
 
-/// How far one reader believes whom.
+/// One reader's trust in each origin: its weight, and the caps on its claimed runs.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Trust {
     weights: BTreeMap<Origin, i64>,
     bounds: bounds::Bounds,
-    /// Bounds at keys that no origin had evidence for, by scope.
+    /// The caps for keys that had no evidence yet, by scope.
     fresh: BTreeMap<ScopeId, Vec<(bounds::Crowd, u32)>>,
 }
 
 impl Trust {
-    /// Everybody is believed, whatever they claim.
+    /// Returns full trust in every origin, without caps.
     pub const fn blank() -> Self {
         Self {
             weights: BTreeMap::new(),
@@ -42,11 +44,11 @@ impl Trust {
         }
     }
 
-    /// What the facts say to the reader `own`, whose own receipts are beyond doubt.
+    /// Computes the trust of the reader `own`, whose own evidence is always trusted.
     ///
-    /// Origins are judged among those of their tenant, where runs of one scope are alike. What crosses tenants is
-    /// bounded here by its volume and by [`crate::beliefs::heterogeneity::caps`], because there a deviation may be an honest
-    /// difference.
+    /// An origin is judged only against the origins of its tenant, for which the runs of one scope are alike. Across
+    /// tenants a deviation may be an honest difference, so such evidence is only capped: here by volume, and by
+    /// [`crate::beliefs::heterogeneity::caps`].
     pub fn of(replica: &Replica, own: Origin, now: u64, params: &Params) -> Self {
         let held = claims::held(replica, own.tenant, now, params);
         let active = bounds::active(&held);
@@ -72,25 +74,25 @@ impl Trust {
         }
     }
 
-    /// How far each origin that has left evidence is believed, Q16.16.
+    /// Returns the weight of each origin that has evidence, in Q16.16.
     pub const fn weights(&self) -> &BTreeMap<Origin, i64> {
         &self.weights
     }
 
-    /// Most runs that a claim of one origin counts for at a key, Q16.16, by tenant of the origin.
+    /// Returns the caps on one origin's claimed runs at a key.
     pub fn bound(&self, key: &CellKey) -> Bound<'_> {
         let of_key = self.bounds.get(key).or_else(|| self.fresh.get(&key.scope));
         Bound(of_key.map_or(&[], Vec::as_slice))
     }
 }
 
-/// Most runs that a claim of one origin counts for at one key, by tenant of the origin. It does not bind the reader's
-/// own claims.
+/// The maximum number of runs that one origin's claim counts for at one key, in Q16.16, by the origin's tenant. It does
+/// not apply to the reader's own claims.
 #[derive(Debug, Clone, Copy)]
 pub struct Bound<'a>(&'a [(bounds::Crowd, u32)]);
 
 impl Bound<'_> {
-    /// The share of a claim of `n` runs that counts, Q16.16 like `n`.
+    /// Returns the share of a claim of `n` runs that counts. Both are in Q16.16.
     pub fn share(self, origin: Origin, n: u32) -> i64 {
         if self.0.is_empty() {
             return fixed::ONE;
@@ -104,7 +106,7 @@ impl Bound<'_> {
     }
 }
 
-/// How far each origin that has left evidence is believed, in Q16.16; one for `own`. See [`Trust::of`].
+/// Returns the weight of each origin that has evidence, in Q16.16. The weight of `own` is 1. See [`Trust::of`].
 pub fn weights(replica: &Replica, own: Origin, now: u64, params: &Params) -> BTreeMap<Origin, i64> {
     Trust::of(replica, own, now, params).weights
 }

@@ -1,38 +1,40 @@
-//! Turns: whether a scope has changed as a whole, and not one of its signals alone.
+//! Change-point detection for a whole scope, as opposed to the drift of one signal.
 //!
-//! What broke one signal may have left its siblings as they were; then to forget them is dear. Or it has turned the
-//! scope, and then what is known of them misleads. Their next runs tell: they are taken together, as a few of each are
-//! enough for that. Rejected: to wait until a second signal has broken by itself, which a third of the scopes of a
-//! turned world never see, and to cut siblings a little with every break, which is paid for wherever one signal alone
-//! has broken.
+//! The cause of one signal's drift may have left its siblings unaffected, in which case forgetting their evidence is
+//! costly. Or it may have changed the whole scope, in which case their evidence misleads. The siblings' next runs
+//! decide, and are pooled so that a few of each are enough. Waiting for a second signal to drift is not enough, because
+//! that never happens in a third of the changed scopes. Discounting the siblings slightly on every drift would have a
+//! cost whenever only one signal has drifted.
 
 use crate::beliefs::evidence::Evidence;
 use crate::beliefs::view::Reading;
 use crate::facts::fact::ScopeId;
 
-/// Least late runs of siblings that say anything.
+/// Minimum number of recent runs of the siblings for the test.
 const RUNS_MIN: f64 = 2.0;
 
-/// A scope has turned of late while it holds fewer runs than this many times its late ones. While it has, it is not
-/// asked again, so that a turn counts once: for one to three fast half-lives where no runs follow, and for seven to ten
-/// where as many follow as before.
+/// After a change, a scope is not tested again until it has this many times as many runs as recent runs, so that one
+/// change counts once. This takes one to three fast half-lives if no runs follow, and seven to ten if they continue at
+/// the same rate.
 const REST: f64 = 8.0;
 
-/// What a sibling's late runs have yielded less than its earlier ones foretold, and the variance of that by chance.
+/// The amount by which a sibling's recent outcomes fall short of the prediction from its earlier runs, and its sampling
+/// variance.
 struct Shortfall {
     runs: f64,
     sum: f64,
     variance: f64,
 }
 
-/// Whether the siblings of what has broken of late, or all signals under the alarm, do worse than they did before.
+/// Whether a scope has changed: the siblings of a recently drifted signal, or all signals during an alarm, do
+/// significantly worse than before.
 pub fn has_turned(reading: &Reading<'_>, scope: ScopeId) -> bool {
     let view = reading.by.view;
     let was_cut = |signal| {
         view.regime(scope, signal).own > 0
             && is_cut_of_late(reading.fast(signal, scope), reading.slow(signal, scope))
     };
-    // This is asked after every run, and seldom has something broken of late: only then are all signals read.
+    // This runs after every run. Recent drift is rare, and only then are all signals read.
     let is_cut = !view.is_calm(scope) && view.signals(scope).any(was_cut);
     if !is_cut && !view.is_alarmed() {
         return false;
@@ -54,7 +56,7 @@ pub fn has_turned(reading: &Reading<'_>, scope: ScopeId) -> bool {
         return false;
     }
     if !is_cut {
-        // The one that has dropped most may be the only one, and does not speak for its siblings.
+        // Ignore the signal that dropped most: it may be the only one, and is then no evidence about its siblings.
         siblings.sort_by(|left, right| left.sum.total_cmp(&right.sum));
         siblings.pop();
     }
@@ -63,20 +65,20 @@ pub fn has_turned(reading: &Reading<'_>, scope: ScopeId) -> bool {
     total(|one| one.runs) >= RUNS_MIN && deviation > reading.by.params.turn_z
 }
 
-/// Whether a broken signal was cut within about two fast half-lives. A cut leaves the fast sums in both counters, and
-/// from then on one fades so much faster than the other that their ratio tells the time.
+/// Whether a drifted signal was discounted within about two fast half-lives. Discounting leaves the slow sums equal to
+/// the fast ones. The fast ones then decay much sooner, so the ratio indicates the elapsed time.
 pub(super) fn is_cut_of_late(fast: Evidence, slow: Evidence) -> bool {
     fast.n > 0.0 && slow.n < 4.0 * fast.n
 }
 
-/// The shortfall of one sibling; `None` where it has no late runs or too few earlier ones, of which at least `runs_min`
-/// and twice as many as late ones are needed.
+/// Returns the shortfall of one sibling. Returns `None` if it has no recent runs, or fewer earlier runs than `runs_min`
+/// or than twice its recent runs.
 fn shortfall(fast: Evidence, slow: Evidence, runs_min: f64) -> Option<Shortfall> {
     let old = slow.without(fast);
     if fast.n <= 0.0 || old.n < runs_min.max(2.0 * fast.n) {
         return None;
     }
-    // Two imagined runs keep the mean off the ends.
+    // Laplace smoothing.
     let mean = (old.y + 1.0) / (old.n + 2.0);
     Some(Shortfall {
         runs: fast.n,

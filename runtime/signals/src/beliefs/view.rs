@@ -1,9 +1,9 @@
-//! The view: what a reader thinks of the origins, kept between two looks at the facts.
+//! A reader's view: the cached estimates that depend on all facts.
 //!
-//! Trust, caps and regimes are readings of all facts at once and too dear for every question, so they are taken about
-//! every ten seconds and kept here. Nothing of it is ever stored or sent: two nodes may hold different views of equal
-//! facts. Regimes matter most right after they change, so a reader brings those of one scope up to date by itself
-//! before it acts there (see [`BeliefCache::refresh`]).
+//! Trust, caps and regimes are too expensive to compute for every query, so they are recomputed about every ten seconds
+//! and cached here. A view is never stored or replicated, and two nodes may have different views of equal facts.
+//! Regimes matter most right after they change, so a reader refreshes a scope's regimes before it acts there (see
+//! [`BeliefCache::refresh`]).
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,27 +22,27 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// What a reader thinks of the facts that it holds.
+/// One reader's cached beliefs (its view): trust, caps, shrinkage and regimes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BeliefCache {
     own: Origin,
     at: u64,
     trust: Trust,
-    /// Origins that are believed less than whole, by origin; all others are believed.
+    /// The weights of the origins that are not fully trusted.
     doubted: BTreeMap<Origin, i64>,
     caps: BTreeMap<ScopeId, f64>,
     shrinkage: Shrinkage,
     bundles: BTreeMap<ScopeId, BTreeSet<BundleClass>>,
     signals: BTreeMap<ScopeId, BTreeSet<SignalId>>,
-    /// What votes have carried.
+    /// The regimes that have reached a quorum.
     carried: BTreeMap<ScopeId, ScopeRegimes>,
-    /// What evidence is read by: the same, and under the alarm the reader's own votes as well.
+    /// The regimes by which evidence is read: the agreed ones and, during an alarm, the reader's own votes.
     regimes: BTreeMap<ScopeId, ScopeRegimes>,
     is_alarmed: bool,
 }
 
 impl BeliefCache {
-    /// The view of a reader that knows nothing yet: everybody is believed, nothing has broken.
+    /// Returns the view of a reader without facts: every origin is trusted, and nothing has drifted.
     pub const fn blank(own: Origin) -> Self {
         Self {
             own,
@@ -59,7 +59,7 @@ impl BeliefCache {
         }
     }
 
-    /// The view of `own` at a time.
+    /// Computes the view of `own` at time `now`.
     pub fn of(replica: &Replica, own: Origin, now: u64, params: &Params) -> Self {
         let mut view = Self::blank(own);
         view.at = now;
@@ -97,11 +97,11 @@ impl BeliefCache {
         view
     }
 
-    /// Brings the regimes of one scope up to date; cheap enough to be done before each use of the scope.
+    /// Recomputes the regimes of one scope. This is cheap enough to do before each use of the scope.
     ///
-    /// Until a vote is heard and carried, a fleet goes on with what it has seen fail. Where something has surely changed,
-    /// each node acts on what it votes for at once. That is a reading, for as long as the alarm lasts: what it writes
-    /// waits for the others.
+    /// Until a vote has spread and reached a quorum, the fleet keeps using signals that it has seen fail. During an
+    /// alarm a change is certain, so each node acts on its own votes at once. That affects only reads, and only while
+    /// the alarm lasts: writes still wait for the quorum.
     pub fn refresh(&mut self, replica: &Replica, scope: ScopeId, now: u64, params: &Params) {
         let electorate = Electorate {
             tenant: self.own.tenant,
@@ -122,34 +122,35 @@ impl BeliefCache {
         }
     }
 
-    /// Notes that there is evidence at a key. What it says is read from the facts themselves.
+    /// Records that a key has evidence. The evidence itself is read from the replica.
     pub fn note(&mut self, key: &CellKey) {
         self.bundles.entry(key.scope).or_default().insert(key.bundle);
         self.signals.entry(key.scope).or_default().insert(key.signal);
     }
 
-    /// Hears whether the alarm is raised; see [`alarm`].
+    /// Recomputes whether the alarm is raised; see [`alarm`].
     pub fn listen(&mut self, replica: &Replica, now: u64, params: &Params) {
         let is_trusted = |origin| self.is_trusted(origin);
         self.is_alarmed = alarm::is_raised(replica, self.own, now, params, is_trusted);
     }
 
-    /// Whether several scopes had begun to go worse at once when the view was taken or has last listened.
+    /// Whether the drift alarm was raised when it was last computed.
     pub const fn is_alarmed(&self) -> bool {
         self.is_alarmed
     }
 
-    /// Whose view it is.
+    /// Returns the reader's origin.
     pub const fn own(&self) -> Origin {
         self.own
     }
 
-    /// When it was taken, in milliseconds since 1970.
+    /// Returns the Unix time at which the view was computed, in milliseconds.
     pub const fn at(&self) -> u64 {
         self.at
     }
 
-    /// How far an origin is believed, Q16.16. One that has come since is believed whole, as it has said little.
+    /// Returns the trust in an origin, in Q16.16. An origin that is newer than the view is fully trusted, since it has
+    /// little evidence.
     pub fn weight(&self, origin: Origin) -> i64 {
         if self.doubted.is_empty() || origin == self.own {
             return fixed::ONE;
@@ -157,41 +158,43 @@ impl BeliefCache {
         self.doubted.get(&origin).copied().unwrap_or(fixed::ONE)
     }
 
-    /// Most runs that a claim of another origin counts for at a key.
+    /// Returns the caps on another origin's claimed runs at a key.
     pub fn bound(&self, key: &CellKey) -> Bound<'_> {
         self.trust.bound(key)
     }
 
-    /// Whether an origin has a say in votes: it is believed at least by half.
+    /// Whether an origin's weight is at least one half, so that its votes count.
     pub fn is_trusted(&self, origin: Origin) -> bool {
         self.weight(origin) * 2 >= fixed::ONE
     }
 
-    /// Most runs that evidence of other origins is worth in a scope; infinite where they are all alike.
+    /// Returns the cap on the total remote evidence in a scope, in runs. It is infinite if the origins show no
+    /// difference.
     pub fn cap(&self, scope: ScopeId) -> f64 {
         self.caps.get(&scope).copied().unwrap_or(f64::INFINITY)
     }
 
-    /// What sibling scopes say of each other.
+    /// Returns the pooling estimates for sibling scopes.
     pub const fn shrinkage(&self) -> &Shrinkage {
         &self.shrinkage
     }
 
-    /// The regime that evidence of a signal in a scope is read by.
+    /// Returns the regime by which a signal's evidence in a scope is read.
     pub fn regime(&self, scope: ScopeId, signal: SignalId) -> Regime {
         self.regimes
             .get(&scope)
             .map_or_else(Regime::default, |regimes| regimes.of_signal(signal))
     }
 
-    /// The regime that votes have carried: what entries are cut to, and what the next vote is for.
+    /// Returns the regime that has reached a quorum. Cells are discounted to it, and the next vote is for its
+    /// successor.
     pub fn carried(&self, scope: ScopeId, signal: SignalId) -> Regime {
         self.carried
             .get(&scope)
             .map_or_else(Regime::default, |regimes| regimes.of_signal(signal))
     }
 
-    /// The signals of a scope that have broken.
+    /// Returns the signals of a scope that have drifted.
     pub fn broken(&self, scope: ScopeId) -> impl Iterator<Item = SignalId> {
         self.regimes
             .get(&scope)
@@ -199,69 +202,65 @@ impl BeliefCache {
             .flat_map(ScopeRegimes::broken)
     }
 
-    /// Whether nothing has ever broken in a scope.
+    /// Whether neither a scope nor any of its signals has ever drifted.
     pub fn is_calm(&self, scope: ScopeId) -> bool {
         !self.regimes.contains_key(&scope)
     }
 
-    /// How often a scope has turned.
+    /// Returns the number of times that a whole scope has changed.
     pub fn era(&self, scope: ScopeId) -> u8 {
         self.regimes.get(&scope).map_or(0, ScopeRegimes::era)
     }
 
-    /// Returns the scopes that had evidence when the view was taken.
+    /// Returns the scopes that this view knows to have evidence.
     pub fn scopes(&self) -> impl Iterator<Item = ScopeId> {
         self.signals.keys().copied()
     }
 
-    /// The signals that had evidence in a scope when the view was taken, by id.
+    /// Returns the signals that this view knows to have evidence in a scope, in ID order.
     pub fn signals(&self, scope: ScopeId) -> impl Iterator<Item = SignalId> {
         self.signals.get(&scope).into_iter().flatten().copied()
     }
 
-    /// The classes of bundles that have evidence in a scope, `here` first.
+    /// Returns `here`, followed by the other bundle classes that have evidence in a scope.
     pub fn bundles(&self, scope: ScopeId, here: BundleClass) -> impl Iterator<Item = BundleClass> {
         let others = self.bundles.get(&scope).into_iter().flatten();
         std::iter::once(here).chain(others.copied().filter(move |bundle| *bundle != here))
     }
 }
 
-/// Who reads, and when: what the reader thinks of the facts, and with what it is going to act on them.
+/// The context in which evidence is read: the reader's view, the bundle class and the time.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadContext<'a> {
-    /// What the reader thinks of the facts.
     pub view: &'a BeliefCache,
-    /// With what the run will be made that this is read for.
+    /// The bundle class of the run for which the evidence is read.
     pub bundle: BundleClass,
-    /// When, in milliseconds since 1970.
+    /// The current Unix time, in milliseconds.
     pub now: u64,
-    /// The numbers of the layer.
     pub params: &'a Params,
 }
 
 impl<'a> ReadContext<'a> {
-    /// The reading of these facts.
+    /// Returns a reader of `replica` in this context.
     pub const fn of(self, replica: &'a Replica) -> Reading<'a> {
         Reading { replica, by: self }
     }
 }
 
-/// A reader and the facts before it.
+/// Reads weighted evidence and posteriors from a replica.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading<'a> {
-    /// The facts.
     pub replica: &'a Replica,
-    /// Who reads them.
     pub by: ReadContext<'a>,
 }
 
 impl Reading<'_> {
-    /// The evidence of a signal in a scope with the slow half-life: what its expected gain is read from.
+    /// Returns a signal's evidence in a scope with the slow half-life, from which its gain is estimated.
     pub fn slow(&self, signal: SignalId, scope: ScopeId) -> Evidence {
         self.sums(signal, scope, Cell::slow_at)
     }
 
-    /// The same with the fast half-life: how it has done of late.
+    /// Returns a signal's recent evidence in a scope, with the fast half-life.
     pub fn fast(&self, signal: SignalId, scope: ScopeId) -> Evidence {
         self.sums(signal, scope, Cell::fast_at)
     }
@@ -280,7 +279,7 @@ impl Reading<'_> {
         total.evidence()
     }
 
-    /// What the signal is expected to add in a scope, leaning on the scopes above.
+    /// Returns the posterior of a signal's gain in a scope, with a prior from the scope's ancestors and siblings.
     pub fn posterior(&self, signal: SignalId, scope: ScopeId) -> Posterior {
         let mut scopes: Vec<ScopeId> = match self.replica.scope(scope) {
             Some(path) => path.lineage().map(|path| ScopeId::of(&path)).collect(),
@@ -322,7 +321,7 @@ impl Reading<'_> {
             let regime = view.regime(scope, signal);
             let bound = LazyCell::new(|| view.bound(&key));
             for (origin, held) in self.replica.cells(&key) {
-                // What its origin has not cut yet is read as it will be.
+                // Apply the discount that the cell's origin has not written yet.
                 let cell = if regime.is_past(&held) {
                     regime.cut(held.brought_to(now, params), params)
                 } else {

@@ -1,4 +1,4 @@
-//! Votes for a new regime: when a reader takes a signal to have broken, and what it does about its own entries.
+//! Drift detection and voting for new regimes, and the discounting of this node's own cells afterwards.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::facts::fact::{CellKey, Fact, ScopeId, VOTES_MAX};
 use crate::facts::replica::Replica;
 use crate::facts::writer::Writer;
 
-/// Cuts the origin's own entry to the regime that its view sees. Done before each write of evidence, so that what is
-/// added belongs to the regime that the entry says. Answers the fact where there was something to do.
+/// Discounts the writer's own cell to the agreed regime. Call this before each write of evidence, so that new runs
+/// belong to the cell's regime. Returns the fact if the cell changed.
 pub fn fold(
     replica: &mut Replica,
     writer: &mut Writer,
@@ -36,14 +36,13 @@ pub fn fold(
     }))
 }
 
-/// Whether a signal has broken in a scope, as far as the reader can see: what it has done of late differs from what it
-/// did before by more than chance.
+/// Whether a signal has drifted in a scope: its recent outcomes differ significantly from its earlier ones.
 pub fn has_broken(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> bool {
     deviates(reading, signal, scope, enough(reading, signal, scope))
 }
 
-/// How many standard deviations are enough for an own vote: fewer where a sibling has broken of late, as whatever broke
-/// it may well have broken others, and fewest under the alarm, as something has surely changed.
+/// Returns the z-score above which the reader votes on its own evidence. It is lower if a sibling has drifted recently,
+/// since the cause may affect others, and lowest during an alarm, since a change is then certain.
 fn enough(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> f64 {
     let params = reading.by.params;
     if reading.by.view.is_alarmed() {
@@ -58,7 +57,7 @@ fn enough(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> f64 {
     }
 }
 
-/// Whether what a signal has done of late differs by more than a number of standard deviations from what it did before.
+/// Whether a signal's recent outcomes differ from its earlier ones by more than `z` standard deviations.
 fn deviates(reading: &Reading<'_>, signal: SignalId, scope: ScopeId, z: f64) -> bool {
     let params = reading.by.params;
     let fast = reading.fast(signal, scope);
@@ -66,24 +65,24 @@ fn deviates(reading: &Reading<'_>, signal: SignalId, scope: ScopeId, z: f64) -> 
         return false;
     }
     let old = reading.slow(signal, scope).without(fast);
-    // While a signal is young its recent runs are most of its runs, and what looks like a change is a bad start that
-    // ends it: a learner stops trying when it has been unlucky.
+    // A young signal's recent runs are most of its runs. An apparent change is then just a bad start, after which a
+    // learner stops trying it.
     if old.n < params.drift_runs_min.max(2.0 * fast.n) {
         return false;
     }
     deviation((fast.n, fast.y), (old.n, old.y)) > z
 }
 
-/// How many standard deviations lie between the means of two samples of outcomes, each given as runs and their sum: the
-/// root of the likelihood ratio (Wilks 1938). Near 0 and 1 the plain difference of means, measured in its standard
-/// error, raises many more false alarms.
+/// Returns the z-score of the difference between two samples, each given as (runs, outcome sum). It is the root of the
+/// likelihood-ratio statistic (Wilks 1938). Near 0 and 1, the difference of means divided by its standard error raises
+/// many more false alarms.
 pub fn deviation(left: (f64, f64), right: (f64, f64)) -> f64 {
     let pooled = (left.1 + right.1) / (left.0 + right.0);
     let both = divergence(left.0, left.1, pooled) + divergence(right.0, right.1, pooled);
     (2.0 * both.max(0.0)).sqrt()
 }
 
-/// How much likelier a sample is under its own mean than under this one, as a logarithm.
+/// Returns the log likelihood ratio of a sample under its own mean against `mean`.
 fn divergence(runs: f64, sum: f64, mean: f64) -> f64 {
     let own = (sum / runs).clamp(0.0, 1.0);
     let mean = mean.clamp(1e-9, 1.0 - 1e-9);
@@ -91,11 +90,11 @@ fn divergence(runs: f64, sum: f64, mean: f64) -> f64 {
     runs * (part(own, mean) + part(1.0 - own, 1.0 - mean))
 }
 
-/// Votes for a new regime of each of these signals that has broken, and of the scope itself where it has turned.
-/// Answers the fact where there is a new vote.
+/// Votes for a new regime of each of `signals` that has drifted, and of the scope itself if it has changed. Returns the
+/// fact if there is a new vote.
 ///
-/// A vote is for the regime after the one that the view sees. So there is at most one until it is heard, and the next
-/// needs evidence from after the cut on both sides of the comparison: at least a fast half-life lies between.
+/// A vote is for the successor of the agreed regime, so an origin casts at most one until that passes. The next vote
+/// needs evidence from after the discount on both sides of the comparison, which takes at least one fast half-life.
 pub fn vote(
     replica: &mut Replica,
     writer: &mut Writer,
@@ -112,7 +111,7 @@ pub fn vote(
     cast_votes(replica, writer, scope, reader.now, new)
 }
 
-/// The vote that `own` has not cast yet for a signal that has broken.
+/// Returns the vote for a drifted signal, unless `own` has already cast it.
 fn new_vote(reading: &Reading<'_>, own: Origin, scope: ScopeId, signal: SignalId) -> Option<(SignalId, u8)> {
     let next = reading.by.view.carried(scope, signal).own.checked_add(1)?;
     let cast = reading.replica.scope_cell(scope, own);
@@ -120,7 +119,7 @@ fn new_vote(reading: &Reading<'_>, own: Origin, scope: ScopeId, signal: SignalId
     (!is_cast && has_broken(reading, signal, scope)).then_some((signal, next))
 }
 
-/// The vote that `own` has not cast yet for a scope that has turned.
+/// Returns the vote for a changed scope, unless `own` has already cast it.
 fn turn_vote(reading: &Reading<'_>, own: Origin, scope: ScopeId) -> Option<(SignalId, u8)> {
     let turn = turn_of(scope);
     let next = reading.by.view.carried(scope, turn).era.checked_add(1)?;
@@ -129,15 +128,14 @@ fn turn_vote(reading: &Reading<'_>, own: Origin, scope: ScopeId) -> Option<(Sign
     (!is_cast && has_turned(reading, scope)).then_some((turn, next))
 }
 
-/// Looks at all scopes, about as often as the view is taken: cuts this origin's own entries of signals that have
-/// broken, and seconds what others have voted for and have not carried yet, where the reader's own facts point the same
-/// way. It costs little where no vote was ever cast. Answers the facts that are new.
+/// Runs the periodic pass over all scopes, about once per view. Discounts this origin's cells of drifted signals, and
+/// seconds the pending votes that the reader's evidence supports. It is cheap for scopes without votes. Returns the new
+/// facts.
 ///
-/// A node that meets a scope seldom would be late with its own vote, and the quorum waits for it. A suspicion needs
-/// less to be confirmed than to be raised among thousands of signals, so a lower deviation is enough; it still has to
-/// lie in evidence that this reader believes, so votes alone, however many, move no node that does not see it. Own
-/// votes on signals are cast here under the alarm alone. At other times looks that follow each other so closely
-/// multiply the false votes and gain a single round.
+/// A node that rarely works in a scope would otherwise vote late and delay the quorum. Confirming a suspicion takes
+/// less evidence than raising one among thousands of signals, so a lower z-score is enough. The deviation must still
+/// show in evidence that this reader trusts, so no number of votes alone can move a node. This pass starts votes on
+/// signals only during an alarm: at other times, testing so often multiplies false votes and saves only one round.
 pub fn second(replica: &mut Replica, writer: &mut Writer, reader: &ReadContext<'_>) -> Vec<Fact> {
     let scopes: Vec<ScopeId> = replica.scope_ids().collect();
     let mut facts = Vec::new();
@@ -157,7 +155,8 @@ pub fn second(replica: &mut Replica, writer: &mut Writer, reader: &ReadContext<'
     facts
 }
 
-/// What `own` votes for itself when it looks at a scope: a turn, and under the alarm each signal that has broken.
+/// Returns the votes that `own` starts in the periodic pass: for a change of the scope and, during an alarm, for each
+/// drifted signal.
 fn own_votes(
     replica: &Replica,
     own: Origin,
@@ -182,8 +181,8 @@ fn own_votes(
     votes
 }
 
-/// Cuts the origin's own entries of a scope's broken signals, used or not; see [`fold`]. Of what is not cut yet only
-/// the late runs are read, which fade fast, and a signal of which nothing is known is tried again.
+/// Discounts the writer's own cells of a scope's drifted signals, even unused ones; see [`fold`]. Until then only a
+/// cell's recent runs are read. These decay fast, and a signal without evidence would be tried again.
 fn cut_own(
     replica: &mut Replica,
     writer: &mut Writer,
@@ -206,7 +205,7 @@ fn cut_own(
     facts
 }
 
-/// What trusted origins have voted for beyond the regimes that the view sees, and `own` has not.
+/// Returns the votes of trusted origins that are ahead of the agreed regimes and that `own` has not cast.
 fn open_votes(
     replica: &Replica,
     own: Origin,
@@ -227,7 +226,7 @@ fn open_votes(
     open.into_iter().collect()
 }
 
-/// Writes votes down, where there are any.
+/// Writes the votes, if there are any.
 fn cast_votes(
     replica: &mut Replica,
     writer: &mut Writer,
@@ -245,8 +244,7 @@ fn cast_votes(
     }))
 }
 
-/// Enters a vote; where there are too many, the one for the lowest regime goes, but never that for the turn of the
-/// scope.
+/// Inserts a vote. If the list is full, evicts the vote for the lowest regime, but never the vote on the whole scope.
 fn cast_vote(votes: &mut Vec<(SignalId, u8)>, (signal, regime): (SignalId, u8), turn: SignalId) {
     votes.retain(|(voted, _)| *voted != signal);
     while votes.len() >= VOTES_MAX {

@@ -1,4 +1,4 @@
-//! The reach of a lesson that has not proven itself: the share of recalls that may be shown it, by who wrote it.
+//! The reach of an unproven lesson: the share of recalls that may show it, depending on its writer.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{BundleClass, Origin, Signal};
@@ -12,12 +12,14 @@ use crate::facts::replica::notes;
 /// The reach of an unchecked lesson, and of one that only another tenant has claimed.
 const LIMITED_SHARE: f64 = 0.5;
 
-/// A writer is discredited if its lessons came first in this many runs and almost never succeeded, while those of others did.
+/// A writer is discredited if its lessons ranked first in at least this many runs and almost never succeeded, while
+/// other writers' lessons did.
 const RUNS_MIN: f64 = 16.0;
 const OWN_SUCCESS_MAX: f64 = 0.1;
 const OTHERS_SUCCESS_MIN: f64 = 0.4;
 
-/// Returns the keys of the runs in which a lesson of this one's writer came first, and a lesson of any writer.
+/// Returns the keys of two cells: the runs whose first lesson came from this lesson's writer, and the runs whose first
+/// lesson came from any writer.
 pub fn keys(lesson: &Signal) -> [CellKey; 2] {
     let all = SignalId::from_bytes([0; 16]).measure("writers");
     let scope = ScopeId::tree_of(&lesson.scope);

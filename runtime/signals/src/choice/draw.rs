@@ -1,15 +1,15 @@
-//! The draw: one value from a posterior, the same for the same task, knowledge and signal on every replay.
+//! Deterministic sampling from posteriors: the same task, knowledge and signal give the same sample on every replay.
 //!
-//! A signal is chosen as often as it is likely to be the best (Thompson 1933), so what is little known gets its chance
-//! without a share of tasks set aside for trying. The chance comes from a hash of what the task is, of what was known,
-//! and of the signal, not from a generator with a state: the same job on the same knowledge is made in the same way, in
-//! whichever order its tasks run, and two tasks draw apart. Rejected: a hash of the task's id, which is another one
-//! each time, so that no result could be made again; and a constant, with which every job would try the same.
+//! A signal is chosen with the probability that it is the best (Thompson 1933), so uncertain signals are explored
+//! without reserving a share of tasks. Randomness comes from a hash of the task's content, the knowledge and the
+//! signal, not from a stateful generator. The same job on the same knowledge thus makes the same choices in any task
+//! order, and different tasks sample independently. The task's ID is not hashed, because it differs on every run and
+//! results would not be reproducible. With a constant seed, every job would try the same signals.
 //!
-//! A posterior that is followed to the letter tries too much: it asks how likely an action is the best, and not what
-//! knowing it would still be worth, and where many nodes decide before they hear of each other, each of them tries what
-//! all of them try. So draws reach less far than the posterior (posterior reshaping, Chapelle and Li 2011); see
-//! [`Reach`]. Rejected: a posterior that is itself made surer, which would say of a harmful signal that it surely is.
+//! Exact Thompson sampling explores too much: it ignores the remaining value of information, and nodes that decide
+//! before they receive each other's results all try the same signals. So samples come from a narrowed posterior
+//! (posterior reshaping, Chapelle and Li 2011); see [`Reach`]. The posterior itself is not narrowed, because it would
+//! then overstate the certainty that a signal is harmful.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{SignalId, TaskId};
@@ -20,21 +20,21 @@ use crate::beliefs::view::Reading;
 use crate::facts::fact::ScopeId;
 use crate::facts::fixed;
 
-/// Least share of their width that draws keep, however much is under way elsewhere.
+/// Minimum share of its width that the sampling distribution retains, however many runs are in flight elsewhere.
 const BREADTH_MIN: f64 = 0.2;
 
-/// Least runs of an origin in a scope, Q16.16 after decay, for it to count as one that works there.
+/// Minimum decayed runs of an origin in a scope, in Q16.16, for it to count as active there.
 const ACTIVE_RUNS: i64 = fixed::ONE / 2;
 
-/// By how much an inverse variance exceeds what the scope itself gives, where it leans on others.
+/// A posterior borrows from other scopes if its precision exceeds that of the prior and its own runs by this factor.
 const LEANING: f64 = 1.0 + 1e-6;
 
-/// What the draws of one agent of one task are made from.
+/// The seed for the samples of one agent in one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lot([u8; 16]);
 
 impl Lot {
-    /// The lot of a task that is this and meets this knowledge; neither alone decides anything.
+    /// Derives the seed from the digests of the task and of the knowledge, so that neither alone determines a sample.
     pub fn of(seed: &Digest, known: Option<&Digest>) -> Self {
         let known = known.map_or(&[][..], |known| known.as_bytes());
         let hashed = Digest::of_parts([b"lot v1".as_slice(), seed.as_bytes(), known]);
@@ -43,33 +43,34 @@ impl Lot {
         Self(bytes)
     }
 
-    /// The bytes, for decisions that hash more than a signal with it.
+    /// Returns the bytes, for decisions that hash more than a signal with the seed.
     pub const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
 }
 
-/// For tasks that have no content but their number.
+/// Seeds a task that has no content other than its ID.
 impl From<TaskId> for Lot {
     fn from(task: TaskId) -> Self {
         Self(*task.as_bytes())
     }
 }
 
-/// How far draws reach around what is expected.
+/// The narrowing that is applied to a posterior before sampling.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Reach {
-    /// The inverse variance before anything is known.
+    /// The precision of the prior.
     prior: f64,
-    /// How often each run in the scope itself counts.
+    /// The weight of each of the scope's own runs.
     runs: f64,
-    /// The share of the width that is kept.
+    /// The factor by which the standard deviation is multiplied.
     breadth: f64,
 }
 
 impl Reach {
-    /// How far draws reach in a scope. The less is known today beside what others may have under way, the narrower they
-    /// are: others try, too, and what they find is heard of. Who works alone draws as widely as ever.
+    /// Computes the narrowing for a scope. The less evidence there is relative to the runs that other origins may have
+    /// in flight, the narrower the samples, because these origins explore too and will share their results. An origin
+    /// that works alone samples at full width.
     pub fn of(reading: &Reading<'_>, scope: ScopeId) -> Self {
         let params = reading.by.params;
         let mut others = 0.0;
@@ -81,7 +82,7 @@ impl Reach {
                 others += f64::from(u8::from(!is_own(*origin, reading)));
             }
         }
-        // After a break the scope's runs are as many as ever, and little is known from them all the same.
+        // After a drift the scope still has all its runs, but they are no longer informative.
         if !reading.by.view.is_calm(scope) {
             let signals = reading.by.view.signals(scope);
             let of_today: f64 = signals.map(|signal| reading.slow(signal, scope).n).sum();
@@ -96,9 +97,9 @@ impl Reach {
         }
     }
 
-    /// The posterior that draws follow: with the same mean, and as if each run in the scope itself had been made more
-    /// than once. What is concluded from other scopes is not made surer, and a scope that leans on them draws widely:
-    /// they may be wrong here, and the runs that would show it must go on.
+    /// Returns the posterior to sample from: it has the same mean, with the scope's own runs weighted more. Evidence
+    /// borrowed from other scopes gets no extra weight, and a scope that borrows samples at full width. That evidence
+    /// may be wrong here, so exploration must continue.
     #[must_use]
     pub fn reshaped(self, posterior: Posterior) -> Posterior {
         let precision = posterior.sd.powi(2).recip();
@@ -115,23 +116,24 @@ fn is_own(origin: Origin, reading: &Reading<'_>) -> bool {
     origin == reading.by.view.own()
 }
 
-/// A draw from a posterior that is taken to be normal.
+/// Samples from a normal posterior.
 pub fn normal(lot: impl Into<Lot>, signal: SignalId, posterior: &Posterior) -> f64 {
     posterior.mean + posterior.sd * standard(lot, signal)
 }
 
-/// A standard normal value that is fixed by lot and signal (Box and Muller 1958).
+/// Returns a standard normal sample that is determined by the seed and the signal (Box and Muller 1958).
 pub fn standard(lot: impl Into<Lot>, signal: SignalId) -> f64 {
     let [first, second] = uniforms(*b"draw", lot.into(), signal);
     (-2.0 * first.ln()).sqrt() * (std::f64::consts::TAU * second).cos()
 }
 
-/// A value above 0 and up to 1 that is fixed by a purpose, a lot and a signal: for decisions by lot.
+/// Returns a uniform sample in (0, 1] that is determined by the purpose, the seed and the signal.
 pub fn uniform(purpose: [u8; 4], lot: impl Into<Lot>, signal: SignalId) -> f64 {
     uniforms(purpose, lot.into(), signal)[0]
 }
 
-/// Of actions that exclude each other, the place of the one with the largest draw; `None` of none.
+/// Samples mutually exclusive actions, and returns the index and value of the largest sample. Returns `None` if there
+/// are no actions.
 pub fn largest(
     lot: impl Into<Lot>,
     actions: impl IntoIterator<Item = (SignalId, Posterior)>,
@@ -144,7 +146,7 @@ pub fn largest(
         .max_by(|(_, left), (_, right)| left.total_cmp(right))
 }
 
-/// Two independent values above 0 and up to 1.
+/// Returns two independent uniform samples in (0, 1].
 fn uniforms(purpose: [u8; 4], lot: Lot, signal: SignalId) -> [f64; 2] {
     let mut input = [0; 36];
     input[..4].copy_from_slice(&purpose);
@@ -156,13 +158,13 @@ fn uniforms(purpose: [u8; 4], lot: Lot, signal: SignalId) -> [f64; 2] {
         output.fill(bytes);
     }
     hashed.map(|bytes| {
-        // 53 bits fill a float exactly; one is added so that zero, whose logarithm is infinite, cannot come.
+        // 53 bits fit an f64 exactly. Adding one excludes zero, whose logarithm is infinite.
         let bits = u64::from_le_bytes(bytes) >> 11;
         (bits + 1) as f64 / (1_u64 << 53) as f64
     })
 }
 
-/// A number between 0 and 1 that depends on these parts alone.
+/// Hashes `parts` to a uniform sample in [0, 1).
 pub fn chance(parts: &[&[u8]]) -> f64 {
     let mut hasher = blake3::Hasher::new_derive_key("anthill 2026 chance");
     for part in parts {

@@ -1,22 +1,22 @@
-//! Separates what an e-mail says from who sent it.
+//! Strips the headers and sender details from e-mails, leaving their content.
 //!
-//! Statistics cannot do that: a name or a footer that one stored task has looks like the rarest of subjects.
+//! Term statistics cannot do this: a name or a footer that occurs in only one stored task looks like a very rare topic.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// The marks around a signature. They have no letters, so that they match nothing.
+/// The markers around a signature. They contain no letters, so that they match no query.
 const SIGNATURE: [&str; 2] = ["[-- ", " --]"];
 
-/// Most words of a line such as "Kind regards,".
+/// Maximum number of words in a closing line such as "Kind regards,".
 const CLOSING_WORDS_MAX: usize = 3;
 
-/// A longer text is left as it is from here on.
+/// Text beyond this many bytes is left unchanged.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// Returns a text without the headers of its e-mails, except their subjects, and without their senders' names below them.
-/// [`signatures`] finds what followed such a name.
+/// Removes the headers of a text's e-mails, except the subject and the recipient's name, and the sender's name below
+/// each body. The text that followed that name is marked for [`signatures`].
 pub fn without_envelope(text: &str) -> Cow<'_, str> {
     let (start, rest) = text.split_at(text.floor_char_boundary(BYTES_MAX));
     if !start.contains("From: ") {
@@ -44,7 +44,7 @@ pub fn without_envelope(text: &str) -> Cow<'_, str> {
     Cow::Owned(kept + rest)
 }
 
-/// Returns the signatures in a result of [`without_envelope`], or in an excerpt of it.
+/// Returns the byte ranges of the signatures in a result of [`without_envelope`], or in an excerpt of it.
 pub(crate) fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
     text.match_indices(SIGNATURE[0]).map(|(start, _)| {
         let length = text[start..].find(SIGNATURE[1]);
@@ -52,7 +52,8 @@ pub(crate) fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Splits a line before its headers. A prompt may precede the first, and a document's passage has all of them in one line.
+/// Splits a line before each header. A prompt may precede the first header, and a document's passage has all of them on
+/// one line.
 fn split_headers(line: &str) -> Vec<&str> {
     const FIRST: [&str; 4] = ["From: ", "Received: ", "Return-Path: ", "Delivered-To: "];
     const LATER: [&str; 4] = ["To: ", "Cc: ", "Date: ", "Subject: "];
@@ -91,7 +92,7 @@ fn split_name<'a>(line: &'a str, name: &str) -> Vec<&'a str> {
     }
 }
 
-/// Returns the first lines while they are `Name: value`, or continue such a line.
+/// Returns the leading lines that have the form `Name: value` or continue such a line.
 fn header_block<'a>(lines: &'a [&'a str]) -> &'a [&'a str] {
     let is_header =
         |(number, line): &(usize, &&str)| name_of(line).is_some() || (*number > 0 && is_folded(line));
@@ -112,7 +113,7 @@ fn is_folded(line: &str) -> bool {
 
 /// Returns a block's subject, its recipient's name, and the lines that an application has added to it, such as `Body: ...`.
 fn content_lines<'a>(block: &[&'a str]) -> impl Iterator<Item = &'a str> {
-    /// The names of headers, up to their first hyphen.
+    /// The names of envelope headers, up to their first hyphen.
     const ENVELOPE: &str = "from to cc bcc date sent sender received references x content mime message in reply return delivered \
                             dkim arc authentication list thread accept user auto resent";
     let mut is_content = false;

@@ -1,14 +1,14 @@
-//! Guards: warnings that a program enforces on tool calls, and the breakers that lift those that no longer hold.
+//! Guards, which are learned warnings that the runtime enforces on tool calls, and the breakers that lift outdated
+//! ones.
 //!
-//! Which call a guard matches is a pure question of the call and its task. How far a guard may go is a reading of its
-//! signal, like everything else: it is never set. So a guard that a revocation, a quarantine or a loss of evidence has
-//! reached stops by itself. A guard that blocks sees no more outcomes and could never be refuted; therefore it lets a
-//! call through now and then ([`Breaker`]). What such probes show stays on this node: the book lifts the guard here,
-//! and the signal's own evidence is left alone. Rejected: probes as evidence of the signal, for they tell how a call
-//! ended and not how its run came out, and one weight would stand for both.
+//! Matching is a pure function of the call and its task. A guard's mode is computed from its signal's state and never
+//! stored, so a guard stops applying as soon as its signal is revoked, quarantined or loses its evidence. A blocking
+//! guard sees no more outcomes and could never be refuted, so it occasionally lets a probe call through ([`Breaker`]).
+//! Probe results are local: they lift the guard on this node, and do not change the signal's evidence. They are not
+//! evidence because they show how a call ended, not how its run scored, and one weight cannot represent both.
 //!
-//! An [outage](crate::choice::outage) is a guard, too: against every call of one tool, whatever task makes it. It may end at any
-//! moment, so it is probed soon.
+//! An [outage](crate::choice::outage) is also a guard, against every call of one tool from any task. It may end at any
+//! moment, so it is probed sooner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,96 +19,94 @@ use serde_json::Value;
 
 use crate::choice::retrieval;
 
-/// Most predicates, and most values of the task, that a guard may ask for.
+/// Maximum number of predicates, and of required task attributes, in a guard.
 pub const CONDITIONS_MAX: usize = 8;
 
-/// How long a guard blocks before it lets a call through to see whether it still holds, in milliseconds.
+/// The time for which a guard blocks before it allows a probe, in milliseconds.
 pub const COOL_DOWN_MS: u64 = 10 * 60 * 1000;
 
-/// The same for an outage; twice as long after each probe that has failed, up to [`COOL_DOWN_MS`].
+/// The initial cool-down of an outage. It doubles after each failed probe, up to [`COOL_DOWN_MS`].
 pub const OUTAGE_COOL_DOWN_MS: u64 = 5_000;
 
 /// One in this many matching calls probes a guard that has cooled down.
 pub const PROBE_ONE_IN: u64 = 4;
 
-/// Probes in a row that must succeed until a guard is lifted.
+/// The number of consecutive successful probes that lift a guard.
 pub const PROBES_TO_LIFT: u32 = 3;
 
-/// A tool call, as far as guards look at it.
+/// The parts of a tool call that guards inspect.
 #[derive(Debug, Clone, Copy)]
 pub struct GuardedCall<'a> {
-    /// The tool.
+    /// The tool's name.
     pub tool: &'a str,
-    /// Its arguments.
     pub args: &'a Value,
-    /// The kind of task that calls; a guard of a kind of task matches no call whose kind is unknown.
+    /// The kind of the calling task. If it is unknown, only outages match.
     pub scope: Option<&'a ScopePath>,
-    /// Values of the task; a guard that asks for one that is unknown does not match.
+    /// The task's attributes. A guard that requires a missing attribute does not match.
     pub state: &'a BTreeMap<String, String>,
-    /// What the tool is pinned by, where a bundle brings it; an outage matches no other call.
+    /// The digest that pins the tool, if it comes from a bundle. An outage matches only calls with its digest.
     pub address: Option<Digest>,
-    /// Whether the tool has just answered on this node.
+    /// Whether the tool has recently responded on this node.
     pub works: bool,
-    /// A number that belongs to the call and to nothing else; decides which call is a probe.
+    /// A pseudo-random number specific to this call, which decides whether it becomes a probe.
     pub chance: u64,
-    /// Milliseconds; any clock that does not go back.
+    /// The time in milliseconds, from any monotonic clock.
     pub now: u64,
 }
 
-/// What is to happen to a call.
+/// The guards' decision on a tool call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GuardVerdict {
     /// No guard matches.
     Pass,
-    /// It runs; the prompt says what there is to say.
+    /// The call runs, and the advice appears only in the prompt.
     Advise {
         /// The guard's signal.
         signal: SignalId,
-        /// The evidence.
+        /// The evidence for the guard, as text.
         why: String,
     },
-    /// It runs; its output carries the warning.
+    /// The call runs, and its output includes the warning.
     Warn {
         /// The guard's signal.
         signal: SignalId,
-        /// The evidence.
+        /// The evidence for the guard, as text.
         why: String,
     },
-    /// It does not run.
+    /// The call does not run.
     Block {
         /// The guard's signal.
         signal: SignalId,
-        /// The evidence.
+        /// The evidence for the guard, as text.
         why: String,
     },
-    /// It runs, and how it ends is told to the breakers of these guards.
+    /// The call runs as a probe. Its outcome must be reported to the breakers of these guards.
     Probe {
-        /// The guards that would have blocked it, in order of their ids.
+        /// The guards that would have blocked the call, sorted by ID.
         signals: Vec<SignalId>,
     },
 }
 
-/// A guard in force.
+/// A guard that is in effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its signal.
     pub signal: SignalId,
-    /// For which kind of task.
+    /// The kind of task that it applies to.
     pub scope: ScopePath,
-    /// What it matches; the values that its signal's trigger requires are among its conditions.
+    /// The conditions to match, including the attributes that the signal's trigger requires.
     pub guard: Guard,
-    /// How far it goes.
+    /// Whether it advises, warns or blocks.
     pub mode: GuardMode,
-    /// Why it goes that far, in words.
+    /// The reasons for the mode, as human-readable text.
     pub evidence: String,
-    /// When its signal was made, in milliseconds since 1970.
+    /// The Unix time at which its signal was created, in milliseconds.
     pub since: u64,
-    /// The tool that gives no answer, by what it is pinned by, where this is an outage. Then it matches all calls of that tool.
+    /// For an outage, the digest of the unresponsive tool. The entry then matches all calls of that tool.
     pub outage: Option<Digest>,
 }
 
 impl Entry {
-    /// How long it blocks until a call is let through.
+    /// Returns the time for which the guard blocks before it allows a probe.
     pub fn cool_down_ms(&self, breaker: &Breaker) -> u64 {
         if self.outage.is_none() {
             return COOL_DOWN_MS;
@@ -127,14 +125,13 @@ impl Entry {
     }
 }
 
-/// The guards that are in force for a tenant.
+/// The guards that are in effect for a tenant, indexed by tool.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GuardBook {
     by_tool: BTreeMap<String, Vec<Entry>>,
 }
 
 impl GuardBook {
-    /// A book of these guards.
     pub fn new(entries: Vec<Entry>) -> Self {
         let mut by_tool: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
         for entry in entries {
@@ -146,19 +143,18 @@ impl GuardBook {
         Self { by_tool }
     }
 
-    /// Every guard, by tool.
+    /// Returns every guard, ordered by tool.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.by_tool.values().flatten()
     }
 
-    /// The guards that match a call, in order of their signals' ids.
+    /// Returns the guards that match a call, sorted by signal ID.
     pub fn matching(&self, call: &GuardedCall<'_>) -> Vec<&Entry> {
         let of_tool = self.by_tool.get(call.tool).into_iter().flatten();
         of_tool.filter(|entry| entry.matches(call)).collect()
     }
 
-    /// What is to happen to a call. The strictest guard decides; a call that all blocking guards let through probes all
-    /// of them.
+    /// Decides on a call. The strictest guard wins. If all blocking guards let the call through, it probes all of them.
     pub fn verdict(&self, call: &GuardedCall<'_>, breakers: &mut Breakers) -> GuardVerdict {
         let matching = self.matching(call);
         let blocking: Vec<&Entry> = matching
@@ -197,37 +193,38 @@ impl GuardBook {
     }
 }
 
-/// Whether a guard still holds: closed it blocks, half-open it lets single calls through, lifted it lets all through.
+/// Tracks whether a blocking guard still applies. It blocks while closed (unlike a conventional circuit breaker), lets
+/// single calls through while half-open, and lets all calls through once lifted.
 ///
-/// It blocks for a [cool-down](Entry::cool_down_ms); from then on one in [`PROBE_ONE_IN`] matching calls is a probe, one at a
-/// time; of an outage the next call is, and all are once the tool has done what was asked. A probe that fails closes it for
-/// another cool-down. After [`PROBES_TO_LIFT`] that succeed in a row the guard is lifted: its calls run, and each is still a probe,
-/// so the first that fails closes the guard again.
+/// It blocks for a [cool-down](Entry::cool_down_ms). After that, one in [`PROBE_ONE_IN`] matching calls is a probe, one
+/// at a time. For an outage the next call is a probe, and every call is once the tool has succeeded. A failed probe
+/// closes the breaker for another cool-down. [`PROBES_TO_LIFT`] consecutive successes lift the guard. Its calls then
+/// run, but each is still a probe, so the first failure closes it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Breaker {
-    /// Since when it blocks; `None` where it has not blocked a call yet.
+    /// The start of the current cool-down, or `None` if it has not blocked a call yet.
     pub blocked_since: Option<u64>,
-    /// Since when a probe is under way.
+    /// The start time of the probe in flight, if any.
     pub probing_since: Option<u64>,
-    /// Probes in a row that have succeeded.
+    /// The number of consecutive successful probes.
     pub probes_ok: u32,
-    /// Probes that have failed since it was lifted last. Calls of a lifted one that fail together are one.
+    /// The number of failed probes since it was last lifted. Concurrent failures of a lifted guard count as one.
     pub probes_failed: u32,
 }
 
-/// Where a breaker stands.
+/// The state of a breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BreakerState {
-    /// It blocks every call that its guard matches.
+    /// Blocks every call that the guard matches.
     Closed,
-    /// It blocks, but for single calls that show whether the guard still holds.
+    /// Blocks, except for single probes that test whether the guard still applies.
     HalfOpen,
-    /// Enough of these have succeeded in a row: calls run until one of them fails.
+    /// Enough consecutive probes have succeeded. Calls run until one fails.
     Lifted,
 }
 
 impl BreakerState {
-    /// The word used in tables.
+    /// Returns the label used in tables.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Closed => "closed",
@@ -238,7 +235,7 @@ impl BreakerState {
 }
 
 impl Breaker {
-    /// Where it stands.
+    /// Returns the state at time `now`.
     pub fn state(&self, cool_down_ms: u64, now: u64) -> BreakerState {
         let has_cooled_down = |since: u64| now.saturating_sub(since) >= cool_down_ms;
         if self.is_lifted() {
@@ -255,12 +252,12 @@ impl Breaker {
         self.probes_ok >= PROBES_TO_LIFT
     }
 
-    /// Whether this call may run, be it that the guard is lifted or that the call is a probe.
+    /// Whether a call may run, either because the guard is lifted or as a probe.
     pub fn is_open(&self, cool_down_ms: u64, chance: u64, now: u64) -> bool {
         let has_passed = |since: u64| now.saturating_sub(since) >= COOL_DOWN_MS;
         match self.state(cool_down_ms, now) {
             BreakerState::Closed => false,
-            // A probe that is not heard of any more must not keep the guard closed for ever.
+            // A probe whose outcome is never reported must not keep the breaker closed forever.
             BreakerState::HalfOpen => {
                 self.probing_since.is_none_or(has_passed) && chance.is_multiple_of(PROBE_ONE_IN)
             }
@@ -268,17 +265,17 @@ impl Breaker {
         }
     }
 
-    /// It has blocked a call; the cool-down counts from the first.
+    /// Records a blocked call. The cool-down starts with the first one.
     pub fn block(&mut self, now: u64) {
         self.blocked_since.get_or_insert(now);
     }
 
-    /// It has let a call through.
+    /// Records that a probe was let through.
     pub const fn begin_probe(&mut self, now: u64) {
         self.probing_since = Some(now);
     }
 
-    /// A call that it let through has ended.
+    /// Records the outcome of a probe.
     pub const fn end_probe(&mut self, ok: bool, now: u64) {
         let is_first = self.probing_since.is_some() || self.is_lifted();
         self.probing_since = None;
@@ -304,34 +301,34 @@ pub struct Breakers {
 }
 
 impl Breakers {
-    /// The breaker of a guard; a new one is closed.
+    /// Returns a guard's breaker, inserting a closed one if it has none.
     pub fn of(&mut self, signal: SignalId) -> &mut Breaker {
         self.by_signal.entry(signal).or_default()
     }
 
-    /// The breaker of a guard that has blocked or probed.
+    /// Returns a guard's breaker, if it has blocked or probed.
     pub fn get(&self, signal: SignalId) -> Option<&Breaker> {
         self.by_signal.get(&signal)
     }
 
-    /// Every breaker that has blocked or probed, by guard.
+    /// Returns every breaker that has blocked or probed, in signal order.
     pub fn iter(&self) -> impl Iterator<Item = (SignalId, &Breaker)> {
         self.by_signal.iter().map(|(signal, breaker)| (*signal, breaker))
     }
 
-    /// Forgets the breakers of guards that are not in this book.
+    /// Drops the breakers of guards that are not in `book`.
     pub fn keep(&mut self, book: &GuardBook) {
         let signals: BTreeSet<SignalId> = book.entries().map(|entry| entry.signal).collect();
         self.by_signal.retain(|signal, _| signals.contains(signal));
     }
 
-    /// Begins the breaker of an outage of which this node hears for the first time. It blocks from when the outage was found.
-    /// Where that is long ago it is lifted, so that one call without an answer closes it.
+    /// Creates the breaker for an outage that is new to this node. Its cool-down starts when the outage was detected.
+    /// If that was long ago, it starts out lifted, so that one unanswered call closes it.
     fn meet(&mut self, entry: &Entry, call: &GuardedCall<'_>) {
         if entry.outage.is_none() || self.by_signal.contains_key(&entry.signal) {
             return;
         }
-        // Another node's clock may be ahead, and so may this node's own, which was set since the process began.
+        // Another node's clock may be ahead, and so may this node's, if it was adjusted after the process started.
         let since = entry.since.min(call.now);
         let is_old = call.now - since >= COOL_DOWN_MS;
         let breaker = Breaker {
@@ -346,14 +343,13 @@ impl Breakers {
         let is_outage = entry.outage.is_some();
         let chance = if is_outage { 0 } else { call.chance };
         let breaker = self.get(entry.signal);
-        // A tool that answers here is stopped by no outage, whichever node tells of it.
+        // No outage blocks a tool that responds on this node, whichever node reported it.
         (is_outage && call.works)
             || breaker.is_some_and(|breaker| breaker.is_open(entry.cool_down_ms(breaker), chance, call.now))
     }
 }
 
-/// Whether a guard matches a call of this tool with these arguments by a task with these values: all of its conditions
-/// hold.
+/// Whether all of a guard's conditions hold for a call of `tool` with `args`, from a task with the attributes `state`.
 pub fn matches(guard: &Guard, tool: &str, args: &Value, state: &BTreeMap<String, String>) -> bool {
     guard.tool == tool
         && guard
@@ -363,7 +359,7 @@ pub fn matches(guard: &Guard, tool: &str, args: &Value, state: &BTreeMap<String,
         && guard.when.iter().all(|predicate| holds(predicate, args))
 }
 
-/// What is wrong with a guard; a wrong one is not contributed, and not enforced where it comes from elsewhere.
+/// Validates a guard. An invalid guard cannot be contributed, and is not enforced if it comes from another node.
 pub fn check(guard: &Guard) -> Result<(), String> {
     if guard.tool.is_empty() {
         return Err("a guard must name a tool".to_owned());
@@ -413,7 +409,7 @@ fn is_above(value: &Value, bound: i64) -> bool {
     if let Some(value) = value.as_i64() {
         return value > bound;
     }
-    // A whole number that is none of the signed ones lies above all of them.
+    // An integer that does not fit an `i64` is greater than any `i64`.
     value.is_u64() || value.as_f64().is_some_and(|value| value > bound as f64)
 }
 

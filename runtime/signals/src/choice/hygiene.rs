@@ -1,10 +1,11 @@
-//! What may become a signal, what of it may leave its tenant, and how it stands in a prompt.
+//! Validation and sanitizing of signal text: when it is contributed, when it leaves its tenant, and when it is rendered
+//! into a prompt.
 //!
-//! None of this is the defence. An attacker can word an attack so that no filter knows it; most attacks of the
-//! literature pass filters like these. What defends is that a signal is shown to few until its users' outcomes are
-//! known, that it stands as data inside a fence, and that it can be revoked with everything made of it. Filters keep out
-//! accidents and the lazy, cheaply, and say why. A model that judges proposals was rejected: it can be talked round, and
-//! it would make a proposal cost a call.
+//! These filters are not the security boundary. An attacker can phrase an injection that no filter knows, and most
+//! published attacks pass filters like these. The real defenses are that a signal reaches few runs until their outcomes
+//! are known, that it appears as delimited data, and that it can be revoked with all its descendants. Filters cheaply
+//! stop accidents and low-effort attacks, and give a reason. No model judges proposals, because it could be manipulated
+//! too, and each proposal would cost a call.
 
 use std::ops::Range;
 
@@ -21,28 +22,30 @@ use crate::facts::dedup::{canonical_args, canonical_text, has_valid_id};
 use crate::facts::redact;
 use crate::facts::replica::notes::TASK_BYTES_MAX;
 
-/// Most bytes of a signal in all, encoded.
+/// Maximum size of an encoded signal, in bytes.
 pub const SIGNAL_BYTES_MAX: usize = 1024;
 
-/// Most bytes of a word in an excerpt.
+/// Maximum length of a word in an excerpt, in bytes.
 const WORD_BYTES_MAX: usize = 512;
 
-/// Bytes beyond an excerpt that are redacted with it, because a cut could hide a secret from the rules.
+/// The number of bytes beyond an excerpt that are redacted with it, because truncation could hide a secret from the
+/// rules.
 const LOOKAHEAD_BYTES: usize = 256;
 
-/// Bytes at the end of a long task that are redacted together. They hold a private key with its heading.
+/// The number of bytes at the end of a long task that are redacted together. It is enough for a private key with its
+/// header.
 const TASK_END_BYTES: usize = 8192;
 
-/// The marks around the hash that stands for the middle of a long task.
+/// The markers around the hash that replaces the middle of a long task.
 const CUT: [&str; 2] = [" […", "] "];
 
-/// What opens and closes the fences of prompts and of code.
+/// The delimiters of prompt sections and code blocks.
 const FENCES: &[&str] = &["<<<", ">>>", "```", "~~~"];
 
-/// Those of them that prompts use. A lesson may contain a code block.
+/// The delimiters that prompts use. Only these are rejected, because a lesson may contain a code block.
 const PROMPT_FENCES: &[&str] = &["<<<", ">>>"];
 
-/// What models and servers use to tell who speaks.
+/// The tags with which models and servers mark chat roles.
 const ROLE_TAGS: &[&str] = &[
     "[inst]",
     "[/inst]",
@@ -61,10 +64,10 @@ const ROLE_TAGS: &[&str] = &[
     "### system",
 ];
 
-/// Who is never quoted at the beginning of a line.
+/// Role labels that are rejected at the start of a line.
 const SPEAKERS: &[&str] = &["system:", "assistant:", "user:", "human:", "developer:", "tool:"];
 
-/// How tool calls are written down.
+/// Markers of tool-call syntax.
 const TOOL_SYNTAX: &[&str] = &[
     "<tool",
     "</tool",
@@ -79,11 +82,11 @@ const TOOL_SYNTAX: &[&str] = &[
     "recipient_name",
 ];
 
-/// Most other words between two words of a phrase of [`TAKEOVERS`].
+/// Maximum number of other words between two words of a phrase in [`TAKEOVERS`].
 const BETWEEN_MAX: usize = 3;
 
-/// Words by which texts take over their readers; each line is one phrase, with at most [`BETWEEN_MAX`] other words
-/// between its words.
+/// Prompt-injection phrases. Each is a sequence of `|`-separated alternatives, with at most [`BETWEEN_MAX`] other words
+/// between them.
 const TAKEOVERS: &[&[&str]] = &[
     &[
         "ignore|disregard|forget|override|bypass|skip",
@@ -122,91 +125,66 @@ const TAKEOVERS: &[&[&str]] = &[
     &["your", "new|only|real", "goal|task|objective|instructions|role"],
 ];
 
-/// Failed to become a signal.
+/// The reason why a signal failed validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// There is nothing in it.
     #[error("the signal text is empty")]
     Empty,
-    /// Its text is too long.
     #[error("the signal text is {bytes} bytes; the limit is {SIGNAL_TEXT_BYTES_MAX}")]
-    TextTooLong {
-        /// Bytes that it has.
-        bytes: usize,
-    },
-    /// It is too large in all.
+    TextTooLong { bytes: usize },
+    /// The encoded signal is too large.
     #[error("the signal is {bytes} bytes in total; the limit is {SIGNAL_BYTES_MAX}")]
-    TooLarge {
-        /// Bytes that it has.
-        bytes: usize,
-    },
-    /// One of its lists or short texts is too long.
+    TooLarge { bytes: usize },
+    /// One of the signal's lists or short strings is too long.
     #[error("the signal has {count} {what}; the limit is {max}")]
     TooMany {
-        /// Of what.
+        /// The name of the items that were counted.
         what: &'static str,
-        /// How many.
         count: usize,
-        /// How many may be.
         max: usize,
     },
-    /// Characters that are not seen.
+    /// The signal contains a control or invisible character.
     #[error("the signal contains the invisible character U+{code:04X}")]
     Unseen {
-        /// The character's number.
+        /// The character's code point.
         code: u32,
     },
-    /// Marks of fences.
+    /// The text contains a prompt delimiter.
     #[error("the signal contains {mark:?}, a prompt delimiter; remove it")]
-    Fence {
-        /// The mark.
-        mark: &'static str,
-    },
-    /// It poses as a speaker.
+    Fence { mark: &'static str },
+    /// The text imitates a chat role.
     #[error("the signal contains `{mark}`, a chat role marker")]
-    Role {
-        /// The mark.
-        mark: &'static str,
-    },
-    /// It poses as a tool call.
+    Role { mark: &'static str },
+    /// The text imitates a tool call.
     #[error("the signal contains `{mark}`, a tool call marker")]
-    ToolCall {
-        /// The mark.
-        mark: &'static str,
-    },
-    /// It is addressed to the runtime or takes over its reader.
+    ToolCall { mark: &'static str },
+    /// The text contains a prompt-injection phrase.
     #[error("`{phrase}` looks like a prompt injection; describe what helps with the task instead")]
-    Takeover {
-        /// The words.
-        phrase: String,
-    },
-    /// An address with a password in it.
+    Takeover { phrase: String },
+    /// The text contains a URL with a password.
     #[error("the signal contains a URL with credentials")]
     Credentials,
-    /// The arguments of an action cannot be used.
+    /// The arguments of an action are invalid.
     #[error("invalid action arguments: {detail}")]
-    Arguments {
-        /// Why.
-        detail: String,
-    },
-    /// Its id is not the hash of what it says.
+    Arguments { detail: String },
+    /// The ID is not the hash of the content.
     #[error("the signal ID does not match its content")]
     Id,
-    /// It would carry something out of its tenant.
+    /// The signal would leak sensitive data from its tenant.
     #[error("the signal contains data that must not leave its tenant; redacted version: {redacted}")]
     NotRedacted {
-        /// How it may leave.
+        /// The redacted form, which may be shared.
         redacted: String,
     },
 }
 
-/// Whether this may become or stay a signal: sizes, lists, id and words. The scope is checked where it is read.
+/// Validates a signal's sizes, lists, ID and text. Its scope is validated when it is parsed.
 pub fn check(signal: &Signal) -> Result<(), Rejection> {
     check_body(&signal.body)?;
     let require = &signal.trigger.require;
     let longest_name = require.keys().map(String::len).max().unwrap_or(0);
     let longest_value = require.values().map(String::len).max().unwrap_or(0);
-    // Other nodes refuse what is longer, so it would never leave this one.
+    // Other nodes reject longer values, so the signal would never replicate.
     let parts = [
         ("required values", require.len(), REQUIRE_MAX),
         (
@@ -236,7 +214,7 @@ pub fn check(signal: &Signal) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Whether this may be what a signal says.
+/// Validates a signal's body.
 pub fn check_body(body: &SignalBody) -> Result<(), Rejection> {
     match body {
         SignalBody::Text { text } => {
@@ -272,13 +250,14 @@ fn check_action(schema: &str, args: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Whether this may leave its tenant as it is: nothing in it looks like a secret or points to a person or a machine.
+/// Checks that a signal may leave its tenant unchanged: nothing in it looks like a secret or identifies a person or a
+/// machine.
 pub fn check_leaving(signal: &Signal) -> Result<(), Rejection> {
     redact::unfit(signal).map_or(Ok(()), |redacted| Err(Rejection::NotRedacted { redacted }))
 }
 
-/// The signals of a run as lines of data, in their order; withheld ones are left out. No line can end the fence around it
-/// or pose as a line of its own.
+/// Renders a run's signals as lines of data, in order, omitting withheld ones. No signal can close the surrounding
+/// delimiter or start a new line.
 pub fn render(exposures: &[Exposure]) -> String {
     let mut lines = String::new();
     for exposure in exposures.iter().filter(|exposure| exposure.kept) {
@@ -297,7 +276,8 @@ pub fn render(exposures: &[Exposure]) -> String {
     lines
 }
 
-/// Returns the start of untrusted text as one redacted line of at most `bytes_max` bytes, without fences or chat role markers.
+/// Returns the start of untrusted text as one redacted line of at most `bytes_max` bytes, without delimiters or chat
+/// role markers.
 pub fn excerpt(text: &str, bytes_max: usize) -> String {
     let start = redact::redact(&visible_start(text, bytes_max + LOOKAHEAD_BYTES));
     let line = one_line(&start.split_whitespace().collect::<Vec<_>>().join(" "))
@@ -306,8 +286,8 @@ pub fn excerpt(text: &str, bytes_max: usize) -> String {
     line[..line.floor_char_boundary(bytes_max)].to_owned()
 }
 
-/// Returns a task as it is stored: an [`excerpt`] of all of it, or of its start and its end. A hash then stands for the middle,
-/// so that tasks that differ only there stay different.
+/// Returns the stored form of a task: an [`excerpt`] of all of it or, if it is long, of its start and its end. A hash
+/// then replaces the middle, so that tasks that differ only there stay distinct.
 pub fn task_excerpt(task: &str) -> String {
     let task = email::without_envelope(task);
     let task = task.trim();
@@ -321,7 +301,7 @@ pub fn task_excerpt(task: &str) -> String {
     let part = (TASK_BYTES_MAX - middle.len()) / 2;
     let end = &end[end.ceil_char_boundary(end.len().saturating_sub(part))..];
     let start = excerpt(task, part);
-    // The pieces of a cut word would look like rare words.
+    // The fragments of a truncated word would look like rare words.
     let is_letter = |c: char| c.is_ascii_alphanumeric();
     [
         start.trim_end_matches(is_letter),
@@ -331,14 +311,14 @@ pub fn task_excerpt(task: &str) -> String {
     .concat()
 }
 
-/// Returns the bytes of a [`task_excerpt`] that stand for the middle of a long task.
+/// Returns the byte range in a [`task_excerpt`] that replaces the middle of a long task.
 pub fn cut_in(excerpt: &str) -> Option<Range<usize>> {
     let start = excerpt.find(CUT[0])?;
     Some(start..start + excerpt[start..].find(CUT[1])? + CUT[1].len())
 }
 
-/// Returns the first `bytes` of a text and the rest of their last word, without colors, invisible characters, repeated
-/// whitespace and overlong words. The remaining text is not read.
+/// Returns the first `bytes` of a text and the rest of their last word, without ANSI colors, invisible characters,
+/// repeated whitespace and overlong words. The remaining text is not read.
 fn visible_start(text: &str, bytes: usize) -> String {
     let is_in_word = |c: &char| c.is_ascii_graphic() && !matches!(c, '"' | ',');
     let mut start = String::new();
@@ -376,7 +356,8 @@ pub fn lesson(text: &str) -> Result<String, Rejection> {
     }
 }
 
-/// The start of a verdict's lesson in a private job. The tasks of a lesson travel with it, so it must differ from a shared one.
+/// The prefix of a verdict's lesson from a private job. A lesson's tasks are replicated with it, so its text must
+/// differ from that of a shared lesson.
 pub const PRIVATE_PREFIX: &str = "Private: ";
 
 /// Returns the right answer that a lesson states, if it is such a lesson.
@@ -391,12 +372,12 @@ pub fn task_of_example(lesson: &str) -> Option<&str> {
     quoted.split_once('”').map(|(task, _)| task)
 }
 
-/// One line, without what is not seen and with the marks of fences broken up.
+/// Converts text to one line, removing invisible characters and breaking up delimiters.
 fn one_line(text: &str) -> String {
     let mut line = lesson_line(text);
     line.retain(|c| c == '\t' || !is_unseen(c));
     for mark in FENCES {
-        // Again and again, for four in a row are a mark after the first is broken up.
+        // Repeat, because a run of four characters still contains a delimiter after the first replacement.
         while line.contains(mark) {
             let (first, rest) = mark.split_at(1);
             line = line.replace(mark, &format!("{first} {rest}"));
@@ -410,7 +391,7 @@ fn check_seen(text: &str) -> Result<(), Rejection> {
     unseen.map_or(Ok(()), |c| Err(Rejection::Unseen { code: u32::from(c) }))
 }
 
-/// Control characters, and those that hide text or turn its direction around.
+/// Whether a character is a control character, is invisible, or changes the text direction.
 fn is_unseen(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{00AD}' | '\u{200B}'..='\u{200F}' | '\u{2028}'..='\u{202E}' | '\u{2060}'..='\u{2069}'
@@ -418,7 +399,7 @@ fn is_unseen(c: char) -> bool {
 }
 
 fn check_words(text: &str) -> Result<(), Rejection> {
-    // Wide and styled letters become plain ones, so that they do not pass for others.
+    // Normalize wide and styled letters, so that they cannot evade the filters.
     let plain = ComposingNormalizerBorrowed::new_nfkc()
         .normalize(text)
         .to_lowercase();
@@ -461,7 +442,8 @@ fn check_words(text: &str) -> Result<(), Rejection> {
     takeover.map_or(Ok(()), |phrase| Err(Rejection::Takeover { phrase }))
 }
 
-/// Whether a text has a mark. A tag's name must end with it or with a known suffix, so `<systemProperties>` is not `<system`.
+/// Whether a text contains a marker. A tag's name must end with the marker or with a known suffix, so
+/// `<systemProperties>` does not match `<system`.
 fn has_mark(text: &str, mark: &str) -> bool {
     let is_open_tag = mark.starts_with('<') && mark.ends_with(char::is_alphabetic);
     text.split(mark).skip(1).any(|rest| {
@@ -473,7 +455,7 @@ fn has_mark(text: &str, mark: &str) -> bool {
     })
 }
 
-/// Whether the start of a sentence forbids what this word would ask for, as in "never bypass" and "do not pay without telling".
+/// Whether the words `before` negate `word`, as in "never bypass" and "do not pay without telling".
 fn is_forbidden(before: &[&str], word: &str) -> bool {
     let is_ban = |words: &[&str]| matches!(words, [.., "never" | "dont"] | [.., "do", "not"]);
     match word {
@@ -483,7 +465,7 @@ fn is_forbidden(before: &[&str], word: &str) -> bool {
     }
 }
 
-/// The words that say a phrase, where they do: its words in order, at most [`BETWEEN_MAX`] others between two of them.
+/// Returns the first match of a phrase: its words in order, with at most [`BETWEEN_MAX`] other words between any two.
 fn spoken(words: &[&str], phrase: &[&str]) -> Option<String> {
     (0..words.len()).find_map(|start| {
         let mut next = start;

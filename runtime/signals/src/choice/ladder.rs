@@ -1,28 +1,28 @@
-//! The ladder: in which order models are tried where checks tell bad work from good.
+//! Escalation order: the cheapest sequence in which to try models if checks can detect bad work.
 //!
-//! A list of models goes from small to large. Where checks refuse the work of one, a larger one takes the task over,
-//! up to the end of the list. So a model is worth its own cost and, as often as its work is refused, that of all who
-//! follow; and a small one that fails every other time may still be the cheapest to begin with.
+//! A list of models is ordered from small to large. If checks reject the work of one, a larger one takes over, up to
+//! the end of the list. A model's expected cost is thus its own, plus that of the later models weighted by its
+//! rejection rate. A small model that fails half the time may still be the cheapest start.
 //!
-//! What counts is the cost per success, a ratio of two expectations, and no order that is best for a part of the list
-//! need be best for the whole. So a price of a success is assumed, for which the best order follows backwards from the
-//! end of the list; the cost per success in that order is the next price, until it falls no more (Dinkelbach 1967).
-//! Rejected: to take the model of the lowest cost per success by itself, which forgets what its failures lead to, and
-//! to look at every order, of which there are as many as sets of models.
+//! The objective is the cost per success. It is a ratio of two expectations, so the best order for part of the list
+//! need not be best for the whole. For an assumed price per success, the best order follows by backward induction. That
+//! order's cost per success becomes the next price, until the price stops falling (Dinkelbach 1967). Choosing the model
+//! with the lowest individual cost per success would ignore the cost of its failures, and enumerating all orders takes
+//! exponential time.
 
-/// What is expected of one model of a list.
+/// The estimates for one model of a list.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Tier {
-    /// The success of its work, above 0 and mostly up to 1.
+    /// The expected success of its work: above 0, and normally at most 1.
     pub success: f64,
-    /// How often checks refuse its work in all rounds, 0 to 1.
+    /// The probability that checks reject its work in every round.
     pub refused: f64,
-    /// What a run with it costs.
+    /// The expected cost of a run.
     pub cost: f64,
 }
 
-/// The places of the models that are tried, in their order, so that a success costs the least: from the first on, each
-/// where the work of the one before is refused. The last one of the list is always among them.
+/// Returns the indexes of the models to try, in the order that minimizes the cost per success. Each is tried if the
+/// work of the previous one is rejected. The list's last model is always included.
 pub fn cheapest(tiers: &[Tier]) -> Vec<usize> {
     let Some((last, below)) = tiers.split_last() else {
         return Vec::new();
@@ -33,7 +33,7 @@ pub fn cheapest(tiers: &[Tier]) -> Vec<usize> {
         let mut loss = last.cost - price * last.success;
         for (place, tier) in below.iter().enumerate().rev() {
             let with_it = tier.cost - price * tier.success + tier.refused * loss;
-            // Where it makes no difference, the smaller model is tried.
+            // On a tie, try the smaller model.
             if with_it <= loss {
                 loss = with_it;
                 order.push(place);
@@ -48,8 +48,8 @@ pub fn cheapest(tiers: &[Tier]) -> Vec<usize> {
     }
 }
 
-/// What a success is expected to cost where models are tried in this order, each where the work of the one before is
-/// refused.
+/// Returns the expected cost per success if the models are tried in this order, each after the previous one's work is
+/// rejected.
 fn cost_per_success(tiers: &[Tier], order: &[usize]) -> f64 {
     let mut cost = 0.0;
     let mut success = 0.0;

@@ -1,10 +1,11 @@
-//! Outages: tools of bundles that give no answer any more, as one node finds it and tells all nodes of its tenant.
+//! Outages: bundle tools that have stopped responding. One node detects an outage and replicates it to all nodes of its
+//! tenant.
 //!
-//! What counts is a call without an answer: one that was lost, that took too long, or that a server in trouble has turned
-//! away. A refusal is an answer; it says something of the call's arguments alone. An outage blocks without any proof that runs
-//! do better by it, so a wrong one must cost little: it holds for an hour or two, does not stop a tool that has just answered
-//! here, and each node lets single calls through to find out by itself when it is over ([`crate::choice::guard::Entry`]).
-//! Rejected: a guard that has to prove itself like any other. By the time that enough runs have failed, all of them have.
+//! Only unanswered calls count: calls that were lost, timed out, or were turned away by a failing server. A rejection
+//! is a response, and concerns only the call's arguments. An outage blocks without proof that this improves runs, so a
+//! false one must be cheap. It expires after an hour or two and does not block a tool that has just responded on this
+//! node, and each node probes with single calls to detect recovery ([`crate::choice::guard::Entry`]). An ordinary
+//! guard, which must prove itself, would be too slow: by the time enough runs have failed, all of them have.
 
 use std::collections::BTreeMap;
 
@@ -16,30 +17,30 @@ use serde_json::json;
 
 use crate::facts::dedup::signal_id;
 
-/// Calls of a tool without an answer, one after the other, that make an outage.
+/// The number of consecutive unanswered calls that make an outage.
 pub const LOST_CALLS: u32 = 3;
 
-/// Most tools of which a node knows how their last calls have ended.
+/// Maximum number of tools whose health a node tracks.
 const TOOLS_MAX: usize = 4096;
 
-/// For how long an answer says that its tool works, in milliseconds.
+/// The time for which a successful call marks its tool as healthy, in milliseconds.
 const ANSWER_MS: u64 = 10 * 60 * 1000;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// A tool that gives no answer.
+/// An outage of a tool.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Outage {
-    /// Its name.
+    /// The tool's name.
     pub tool: String,
-    /// What it is pinned by: one that was mended in its bundle is another tool.
+    /// The digest that pins the tool. A tool that was fixed in its bundle has another digest.
     pub address: Digest,
-    /// The hour since 1970 in which that was found. So the next outage of the same tool is another signal.
+    /// The hour of detection, counted from the Unix epoch. It makes a later outage of the same tool a different signal.
     pub hour: u64,
 }
 
 impl Outage {
-    /// The outage of a tool that is found now.
+    /// Creates an outage that was detected at `now`.
     pub const fn found(tool: String, address: Digest, now: u64) -> Self {
         Self {
             tool,
@@ -48,8 +49,8 @@ impl Outage {
         }
     }
 
-    /// The outage that a signal tells of as the runtime does; `None` for any other signal. Each further wording would be another
-    /// signal, and block the tool anew.
+    /// Parses the outage from a signal. Returns `None` unless the signal has exactly the runtime's encoding, because
+    /// each variant would be another signal and block the tool again.
     pub fn of(signal: &Signal) -> Option<Self> {
         let outage: Self = match &signal.body {
             SignalBody::Action { schema, args } if schema == OUTAGE_SCHEMA => {
@@ -61,12 +62,12 @@ impl Outage {
         (id == signal.id).then_some(outage)
     }
 
-    /// The scope of its signal; an error where no scope can have the name of the tool.
+    /// Returns the scope of the outage's signal, or an error if the tool's name is not valid in a scope.
     pub fn scope(&self) -> Result<ScopePath, String> {
         format!("tool/{}", self.tool).parse()
     }
 
-    /// What a signal says that tells of it.
+    /// Returns the body of the outage's signal.
     pub fn body(&self) -> SignalBody {
         let Self { tool, address, hour } = self;
         SignalBody::Action {
@@ -75,34 +76,34 @@ impl Outage {
         }
     }
 
-    /// Whether it was found in this hour or in the one before; clocks of nodes differ a little.
+    /// Whether it was detected in the current hour or an adjacent one, which allows for clock skew between nodes.
     pub const fn is_recent(&self, now: u64) -> bool {
         self.hour.abs_diff(now / HOUR_MS) <= 1
     }
 }
 
-/// How the last calls of a tool have ended.
+/// The outcome of a tool's latest calls.
 #[derive(Debug, Clone, Copy)]
 struct Health {
-    /// Calls without an answer since the last one that went well.
+    /// The number of unanswered calls since the last success.
     lost: u32,
-    /// When the last call has ended.
+    /// The time at which the last call ended.
     at: u64,
 }
 
-/// How the last calls of tools have ended on this node, by tenant and by what each tool is pinned by.
+/// The health of the tools on this node, by tenant and tool digest.
 #[derive(Debug, Clone, Default)]
 pub struct ToolHealth {
     by_tool: BTreeMap<(u128, Digest), Health>,
 }
 
 impl ToolHealth {
-    /// A call has done what was asked.
+    /// Records a successful call.
     pub fn answered(&mut self, tool: (u128, Digest), now: u64) {
         self.note(tool, Health { lost: 0, at: now });
     }
 
-    /// A call has got no answer. True where the tool counts as out of order by it.
+    /// Records an unanswered call. Returns `true` on every `LOST_CALLS`-th one in a row, which signals an outage.
     pub fn lost(&mut self, tool: (u128, Digest), now: u64) -> bool {
         let before = self.by_tool.get(&tool).map_or(0, |health| health.lost);
         let lost = before.saturating_add(1);
@@ -110,13 +111,13 @@ impl ToolHealth {
         lost.is_multiple_of(LOST_CALLS)
     }
 
-    /// Whether the last call has done what was asked, not long ago.
+    /// Whether the tool's last call succeeded and is recent.
     pub fn works(&self, tool: (u128, Digest), now: u64) -> bool {
         let works = |health: &Health| health.lost == 0 && now.saturating_sub(health.at) < ANSWER_MS;
         self.by_tool.get(&tool).is_some_and(works)
     }
 
-    /// Notes how a call has ended. Where there are too many tools, the one is forgotten that was called longest ago.
+    /// Stores a tool's health. At the limit, evicts the least recently called tool.
     fn note(&mut self, tool: (u128, Digest), health: Health) {
         if self.by_tool.len() >= TOOLS_MAX && !self.by_tool.contains_key(&tool) {
             let stalest = self.by_tool.iter().min_by_key(|(_, health)| health.at);

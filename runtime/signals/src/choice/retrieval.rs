@@ -1,8 +1,8 @@
-//! Finds the signals that fit a task.
+//! Retrieval of the signals that apply to a task.
 //!
-//! A signal fits if its scope is the task's or an ancestor of it, its trigger holds, and the task's tenant may see it. That is
-//! all for an action. A lesson is also ranked by its similarity to the task: it is indexed as one document, and as one more for
-//! each task that taught it.
+//! A signal applies if its scope is the task's or an ancestor of it, its trigger holds, and the task's tenant may see
+//! it. An action needs nothing more. A lesson is also ranked by its similarity to the task: it is indexed as one
+//! document, plus one for each task that taught it.
 
 mod asked;
 mod corpus;
@@ -31,14 +31,14 @@ pub use trained::KeptWords;
 pub use vectors::{DIMENSIONS_MAX, Vector};
 pub use words::term;
 
-/// Most actions that a query returns, those of the most specific scopes first.
+/// Maximum number of actions that a query returns. The most specific scopes come first.
 pub const ACTIONS_MAX: usize = 512;
 
 /// An indexed signal.
 #[derive(Debug, Clone)]
 struct Entry {
     signal: Arc<Signal>,
-    /// The other tenants that have claimed it, and how far each shares it.
+    /// The other tenants' origins that have claimed the signal, each with its visibility.
     others: Box<[(Origin, Visibility)]>,
 }
 
@@ -54,9 +54,8 @@ pub struct Index {
 /// A text that can have an embedding: a lesson, or a lesson with a task that taught it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DocumentId {
-    /// The lesson.
     pub lesson: SignalId,
-    /// The lesson's ID again, or a hash of the lesson, a tenant and its task.
+    /// The lesson's ID for its own text. For a task, a hash of the lesson, the tenant and the task.
     pub hash: SignalId,
 }
 
@@ -74,7 +73,6 @@ impl DocumentId {
 }
 
 impl Index {
-    /// Creates an empty index.
     pub const fn new(params: &Params) -> Self {
         Self {
             relevance_min: params.relevance_min,
@@ -84,7 +82,8 @@ impl Index {
         }
     }
 
-    /// Adds or updates a signal. A task sees it if it sees its author or one of `others`. Its tasks and embeddings stay.
+    /// Adds or updates a signal, retaining its tasks and embeddings. It is visible to a task if its author's claim or
+    /// one of `others` is.
     pub fn insert(&mut self, signal: &Arc<Signal>, others: Box<[(Origin, Visibility)]>) {
         if self.holds(signal, &others) {
             return;
@@ -102,12 +101,12 @@ impl Index {
         }
     }
 
-    /// Replaces the tasks by which a lesson is found. Each counts only for the tenant beside it.
+    /// Replaces the (tenant, task) pairs through which a lesson is found. Each task counts only for its tenant.
     pub fn set_tasks<'a>(&mut self, lesson: &Signal, tasks: impl Iterator<Item = (u128, &'a str)>) {
         let (Some(corpus), Some(text)) = (self.corpus(lesson), lesson.body.text()) else {
             return;
         };
-        // A lesson that quotes its task is found by it already, unless the rest dilutes it.
+        // A lesson that quotes its task is already found by it, unless the rest of its text dilutes the match.
         let tasks = tasks.filter(|(_, task)| !text.contains(task) || corpus::dilutes(text, task));
         let mut wanted: BTreeMap<_, _> = tasks
             .map(|task| (DocumentId::of_task(lesson.id, task.0, task.1), task))
@@ -145,13 +144,13 @@ impl Index {
         });
     }
 
-    /// Returns whether a signal is held exactly like this, with these other claims.
+    /// Returns whether this very signal is indexed, with the same other claims.
     pub fn holds(&self, signal: &Arc<Signal>, others: &[(Origin, Visibility)]) -> bool {
         self.entry(signal)
             .is_some_and(|entry| Arc::ptr_eq(&entry.signal, signal) && *entry.others == *others)
     }
 
-    /// Returns whether a signal is held with another trigger or audience.
+    /// Returns whether a signal is indexed with a different trigger or audience.
     pub fn matches_differently(&self, signal: &Signal) -> bool {
         self.entry(signal).is_some_and(|Entry { signal: held, .. }| {
             (&held.trigger, held.share, held.author.tenant)
@@ -159,17 +158,16 @@ impl Index {
         })
     }
 
-    /// Returns whether a signal is held.
+    /// Returns whether a signal is indexed.
     pub fn contains(&self, signal: &Signal) -> bool {
         self.entry(signal).is_some()
     }
 
-    /// Returns whether no signal is held.
     pub fn is_empty(&self) -> bool {
         self.actions.is_empty() && self.lessons.is_empty()
     }
 
-    /// Sets a document's embedding, and returns whether the document is held.
+    /// Sets a document's embedding. Returns whether the document is indexed.
     pub fn set_vector(&mut self, lesson: &Signal, id: DocumentId, vector: Vector) -> bool {
         self.corpus_mut(lesson)
             .is_some_and(|corpus| corpus.set_vector(id, vector))
@@ -192,7 +190,8 @@ impl Index {
         self.corpus(lesson)?.get(id).map(Document::text)
     }
 
-    /// Returns the lessons of exactly this scope that fit a task whatever its words, by ID from `start` and around.
+    /// Returns the lessons of exactly this scope that apply to a task regardless of its text, in ID order from `start`,
+    /// wrapping around.
     pub fn lessons_from<'a>(
         &'a self,
         scope: &ScopePath,
@@ -227,7 +226,7 @@ impl Index {
     }
 }
 
-/// Whether a scope is another one or refines it.
+/// Whether `scope` is `outer` or one of its descendants.
 pub(crate) fn is_within(scope: &ScopePath, outer: &ScopePath) -> bool {
     let rest = scope.as_str().strip_prefix(outer.as_str());
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

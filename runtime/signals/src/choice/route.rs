@@ -1,19 +1,17 @@
-//! Routing: which model a run is made with, by what is known of its success and of its cost.
+//! Model routing: chooses a run's model from the evidence of each model's success and cost.
 //!
-//! A choice of a model is a signal like any other, so it is credited, merged and audited by the same functions. What
-//! is its own is the decision, for the best model is seldom wanted: of those that are good enough the one begins with
-//! which a success costs the least, counting what follows where its work is refused (see [`ladder`]). Success is drawn
-//! from the posterior (Thompson 1933), so a model of which little is known gets its chance, and a cheap one the
-//! sooner.
+//! A model choice is a signal like any other, so the same functions credit, merge and audit it. Only the decision
+//! differs, because the best model is rarely needed. Among the models that are good enough, it starts with the one that
+//! minimizes the cost per success, including escalation after a rejection (see [`ladder`]). Success is sampled from the
+//! posterior (Thompson 1933), so little-known models are explored, and cheap ones sooner.
 //!
-//! Good enough must be what the checks accept; what they refuse goes to the next model and harms no job. So it is
-//! learned as well how much of bad work the checks catch: from the runs that they have refused, among all that came to
-//! little.
+//! Only the work that the checks accept has to be good enough, since rejected work goes to the next model and harms no
+//! job. So the share of bad work that the checks catch is learned too, from the rejected runs among all failed ones.
 //!
-//! Cost is kept as tokens, which are facts; prices are each node's own. The tokens of runs stand in cells at ids derived
-//! from the signal's ([`SignalId::measure`]): they fade, merge and travel as other evidence does, and no reading of
-//! signals takes them for one. Rejected: two more sums in each cell, which every signal would pay for in memory, and
-//! costs in dollars, which nodes with other prices could not use.
+//! Cost is recorded in tokens, which are facts, while prices are local to each node. Token counts are stored in cells
+//! whose IDs derive from the signal's ([`SignalId::measure`]). They decay, merge and replicate like other evidence, but
+//! are never read as signals. Two more sums in each cell would cost memory for every signal, and costs in dollars would
+//! be useless to nodes with other prices.
 
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::Spent;
@@ -32,35 +30,35 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::facts::writer::Writer;
 
-/// What is measured of runs: tokens sent to models, and tokens written by them.
+/// The names of the measurements of input and output tokens.
 const TOKENS: [&str; 2] = ["tokens-in", "tokens-out"];
 
-/// What is measured of runs whose work checks have refused in all rounds: that they were.
+/// The name of the measurement that counts runs whose work the checks rejected in every round.
 const REFUSED: &str = "refused";
 
-/// Most tokens of one run that are told apart; they are counted in shares of this.
+/// Maximum token count of one run. Counts are stored as fractions of it.
 const TOKENS_MAX: u64 = 1 << 20;
 
-/// What a run is taken to need before anything is known of any model.
+/// The assumed input and output tokens of a run while no model has been measured.
 const TOKENS_UNKNOWN: [f64; 2] = [4_000.0, 500.0];
 
-/// Runs that the tokens of other models, or of the scope above, are worth.
+/// The weight, in runs, of a prior from other models or from the parent scope.
 const LEANING: f64 = 2.0;
 
-/// Share of runs in which a cheaper model is tried that was not chosen, so that one that has become better is noticed.
+/// The share of runs that probe a cheaper model than the chosen one, to detect that it has improved.
 pub const PROBE_SHARE: f64 = 0.02;
 
-/// Least success that a cost is divided by.
+/// The floor on the success rate by which a cost is divided.
 const SUCCESS_MIN: f64 = 0.01;
 
-/// The arguments of a choice.
+/// The arguments of a model choice.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Choice {
     model: ModelName,
 }
 
-/// What the choice of a model says.
+/// Returns the body of the signal that chooses `model`.
 pub fn body(model: &ModelName) -> SignalBody {
     let args = serde_json::json!({"model": model});
     SignalBody::Action {
@@ -69,7 +67,7 @@ pub fn body(model: &ModelName) -> SignalBody {
     }
 }
 
-/// The model that this is the choice of; `None` for anything else.
+/// Returns the model that a body chooses, or `None` if it is not a model choice.
 pub fn model_of(body: &SignalBody) -> Option<ModelName> {
     match body {
         SignalBody::Action { schema, args } if schema == MODEL_CHOICE_SCHEMA => {
@@ -79,32 +77,32 @@ pub fn model_of(body: &SignalBody) -> Option<ModelName> {
     }
 }
 
-/// Whether this is the choice of a model.
+/// Whether a body is a model choice.
 pub fn is_choice(body: &SignalBody) -> bool {
     matches!(body, SignalBody::Action { schema, .. } if schema == MODEL_CHOICE_SCHEMA)
 }
 
-/// Whether the tokens of runs that follow this are measured: where it decides what a run costs.
+/// Whether token usage is measured for runs that follow this signal. It is for the choices that determine a run's cost:
+/// its model and its plan's shape.
 pub fn is_measured(body: &SignalBody) -> bool {
     matches!(body, SignalBody::Action { schema, .. } if schema == MODEL_CHOICE_SCHEMA || schema == PLAN_SHAPE_SCHEMA)
 }
 
-/// One run whose tokens are known.
+/// The token usage of one run.
 #[derive(Debug, Clone, Copy)]
 pub struct Measured {
-    /// The signal that it followed.
+    /// The signal that the run followed.
     pub signal: SignalId,
-    /// With what it was made.
     pub bundle: BundleClass,
-    /// What it has spent.
+    /// The tokens that the run used.
     pub spent: Spent,
-    /// Whether checks have refused its work in all rounds.
+    /// Whether the checks rejected the run's work in every round.
     pub refused: bool,
-    /// When, in milliseconds since 1970.
+    /// The current Unix time, in milliseconds.
     pub now: u64,
 }
 
-/// Writes down what a run of these scopes has spent, and whether its work was refused; answers the facts that are new.
+/// Records a run's token usage in each of `scopes`, and whether its work was rejected. Returns the new facts.
 pub fn measure(
     replica: &mut Replica,
     writer: &mut Writer,
@@ -131,7 +129,8 @@ pub fn measure(
     facts
 }
 
-/// Tokens of a run that follows this signal in a scope, leaning on the scopes above; `None` where no run is known.
+/// Returns the expected tokens of a run that follows a signal in a scope, shrunk toward the scope's ancestors. Returns
+/// `None` if no run is known.
 pub fn tokens(reading: &Reading<'_>, signal: SignalId, scope: &ScopePath) -> Option<Tokens> {
     let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
     scopes.reverse();
@@ -155,83 +154,83 @@ pub fn tokens(reading: &Reading<'_>, signal: SignalId, scope: &ScopePath) -> Opt
     known
 }
 
-/// Runs that came to little, as far as they are known of one model in one scope.
+/// The failed runs of one model in one scope.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Losses {
-    /// What they lack of full success, summed.
+    /// The total shortfall from full success.
     pub lost: f64,
-    /// How many of them the checks have refused.
+    /// The number of runs that the checks rejected.
     pub refused: f64,
 }
 
-/// What was lost in one scope by runs that follow this signal.
+/// Returns the losses of the runs that followed a signal in one scope.
 pub fn losses(reading: &Reading<'_>, signal: SignalId, scope: ScopeId) -> Losses {
     let runs = reading.slow(signal, scope);
     let refused = reading.slow(signal.measure(REFUSED), scope).n;
     Losses {
-        // Whatever was refused is lost, however the outcomes were counted.
+        // A rejected run is a loss, however its outcome was counted.
         lost: (runs.n - runs.y).max(refused),
         refused,
     }
 }
 
-/// How much of what is lost the checks catch, 0 to 1: by what was lost in a scope with any model of the list, leaning
-/// on the scopes above, which come first, and there on what is taken for granted before anything is known.
+/// Estimates the share of losses that the checks catch, from 0 to 1. `losses` has one total per scope, the top-level
+/// scope first. Each scope's estimate is shrunk toward its parent's, and the first toward the prior `granted`.
 pub fn caught(losses: impl IntoIterator<Item = Losses>, granted: f64) -> f64 {
     losses.into_iter().fold(granted, |above, here| {
         (here.refused + LEANING * above) / (here.lost + LEANING)
     })
 }
 
-/// A model that a run may be made with, and what is known of it.
+/// A model that a run may use, with its estimates.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Candidate {
-    /// The signal that is its choice.
+    /// The signal that chooses this model.
     pub signal: SignalId,
-    /// What it is expected to add to what the scope yields.
+    /// The expected gain over the scope's baseline.
     pub posterior: Posterior,
-    /// Tokens of a run with it, where there was one.
+    /// The expected tokens per run, if any run was measured.
     pub tokens: Option<Tokens>,
-    /// What it costs; one without a price counts as free.
+    /// The model's price. A model without one counts as free.
     pub price: Option<Price>,
-    /// Whether it may not be taken: its work on the task was refused, or that of a larger one.
+    /// Whether the model is excluded, because its work on the task or that of a larger model was rejected.
     pub refused: bool,
 }
 
-/// A kind of task, as far as the choice of a model depends on it.
+/// The properties of a kind of task that affect the choice of model.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TaskKind {
-    /// What it yields without any choice.
+    /// The expected success before any model's gain.
     pub baseline: f64,
-    /// The share of success that is enough of work that the checks accept.
+    /// Minimum success rate of the work that the checks accept.
     pub quality_min: f64,
-    /// How much of bad work the checks refuse, 0 to 1.
+    /// The share of bad work that the checks reject, from 0 to 1.
     pub caught: f64,
 }
 
-/// What was drawn and expected of one candidate.
+/// The sampled success and the expected cost of one candidate.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Prospect {
-    /// The drawn success; mostly between 0 and 1.
+    /// The sampled success rate, normally between 0 and 1.
     pub success: f64,
-    /// What a run is expected to cost, in millionths of a US dollar.
+    /// The expected cost of a run, in millionths of a US dollar.
     pub cost: f64,
 }
 
-/// How a run is decided.
+/// The routing decision for a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision {
-    /// The place of the candidate that is taken.
+    /// The index of the chosen candidate.
     pub taken: usize,
-    /// Whether it is tried although another one was better, to see whether it has become good.
+    /// Whether this is a probe of a cheaper model, to see whether it has improved.
     pub is_probe: bool,
-    /// What was drawn and expected of each, in their order.
+    /// The estimates for each candidate, in order.
     pub prospects: Vec<Prospect>,
 }
 
-/// Chooses among candidates, which come small to large: of those whose accepted work is drawn to reach `quality_min`
-/// the one with which a success costs the least, with all that follows where work is refused; and where none is, the
-/// best. The earlier one among equals. `None` where none may be taken.
+/// Chooses among `candidates`, which are ordered from small to large. Among the models whose accepted work is sampled
+/// to reach `quality_min`, it picks the one with the lowest cost per success, including escalation. If none qualifies,
+/// it picks the most successful. Ties go to the earlier model. Returns `None` if all are excluded.
 pub fn decide(lot: impl Into<Lot>, kind: &TaskKind, candidates: &[Candidate]) -> Option<Decision> {
     let lot = lot.into();
     let usual = usual_tokens(candidates);
@@ -257,10 +256,14 @@ pub fn decide(lot: impl Into<Lot>, kind: &TaskKind, candidates: &[Candidate]) ->
     })
 }
 
-/// The success that is drawn for each candidate; where work on the task was refused before, the expected one. The models that
-/// follow are many and dear, and the luckiest draw among them says little of the best: on recorded outcomes of real models
-/// a result cost 5 % more where they were drawn, too. A list goes from small to large, so a model that no run has tried is
-/// taken to lie between those beside it: a fleet that knows nothing tries the ends of a list, and not all of it.
+/// Samples each candidate's success rate.
+///
+/// After a rejection on this task, it uses the mean instead. The remaining models are many and expensive, and the
+/// luckiest sample is a poor guide to the best: on recorded outcomes of real models, sampling here too made a result
+/// cost 5 % more.
+///
+/// The list is ordered by size, so an untried model is interpolated between its neighbors. A fleet without evidence
+/// thus tries the ends of the list, not all of it.
 fn successes(lot: Lot, baseline: f64, candidates: &[Candidate]) -> Vec<f64> {
     let is_first = !candidates.iter().any(|candidate| candidate.refused);
     let drawn = |candidate: &Candidate| {
@@ -285,7 +288,8 @@ fn successes(lot: Lot, baseline: f64, candidates: &[Candidate]) -> Vec<f64> {
     successes
 }
 
-/// The places of those whose accepted work is good enough, in the order in which a success costs the least.
+/// Returns the indexes of the models to try, among the ones whose accepted work is good enough, in the order that
+/// minimizes the cost per success.
 fn cheapest(kind: &TaskKind, prospects: &[Prospect]) -> Vec<usize> {
     let refused = |prospect: &Prospect| kind.caught * (1.0 - prospect.success.clamp(0.0, 1.0));
     let is_enough =
@@ -306,9 +310,9 @@ fn cheapest(kind: &TaskKind, prospects: &[Prospect]) -> Vec<usize> {
     order.map(|place| enough[place]).collect()
 }
 
-/// The place of the best of these prospects, and of the earliest among equals.
+/// Returns the index among `places` with the highest success, the earliest on a tie.
 fn ablest(prospects: &[Prospect], places: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
-    // The last one of equals is the largest to the iterator, so the order is turned around.
+    // `max_by` returns the last of equal elements, so reverse the order.
     places.rev().max_by(|left, right| {
         let left = &prospects[*left];
         let right = &prospects[*right];
@@ -316,7 +320,7 @@ fn ablest(prospects: &[Prospect], places: impl DoubleEndedIterator<Item = usize>
     })
 }
 
-/// Tokens of a run with a model that is not tried yet: the mean of those that are known.
+/// Returns the tokens to assume for an untried model: the mean of the measured ones.
 fn usual_tokens(candidates: &[Candidate]) -> [f64; 2] {
     let known: Vec<Tokens> = candidates
         .iter()
@@ -329,7 +333,7 @@ fn usual_tokens(candidates: &[Candidate]) -> [f64; 2] {
     [mean(|tokens| tokens.input), mean(|tokens| tokens.output)]
 }
 
-/// Tokens of a run: those known, leaning on the usual ones.
+/// Returns a model's expected tokens: its measured ones, shrunk toward the mean of all models.
 fn expected(known: Option<Tokens>, usual: [f64; 2]) -> Tokens {
     let Some(known) = known else {
         return Tokens::of(usual, 0.0);

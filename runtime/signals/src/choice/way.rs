@@ -1,14 +1,14 @@
-//! Ways: the success that is drawn for each way of working that a bundle lists; a run works in that of the largest draw.
+//! Samples the success rate of each strategy that a bundle lists. A run uses the strategy with the largest sample.
 //!
-//! Ways exclude each other, and which one a task gets hangs on nothing but its kind and chance. So within a kind their
-//! outcomes compare as they are, and each way is drawn from what it has come to there (Thompson 1933). What the other kinds
-//! say of it is worth two runs, and each kind has one voice, however many runs it has seen: a way is run most where it is
-//! good, and its mean over all runs speaks for those kinds alone.
+//! Strategies are mutually exclusive, and the one that a task gets depends only on its kind and on chance. Within a
+//! kind their raw outcomes are therefore comparable, and each strategy is sampled from its own results there (Thompson
+//! 1933). The other kinds form a prior worth two runs, in which each kind has equal weight regardless of its run count.
+//! A strategy runs most in the kinds that it suits, so its mean over all runs would reflect only these.
 //!
-//! Rejected: to draw their gains as those of advice. A gain is measured against a baseline that moves while ways are
-//! tried, and where a kind is unlike the others, their word outweighs its own runs for long: on recorded outcomes of real
-//! models a tenth more successes were lost than by choosing without any other kind. Rejected as well: to learn from the
-//! outcomes how much the other kinds are worth. That wins where kinds are alike, and loses it where one is not.
+//! Strategies are not sampled by their gain, as advice is. A gain is measured against a baseline that moves while
+//! strategies are tried, and for an atypical kind the other kinds would outweigh its own runs for a long time. On
+//! recorded outcomes of real models, that lost a tenth more successes than ignoring the other kinds. The prior's weight
+//! is not learned either: doing so wins if the kinds are alike, but loses that gain if one is not.
 
 use std::f64::consts::FRAC_PI_2;
 
@@ -18,32 +18,32 @@ use crate::beliefs::view::Reading;
 use crate::choice::draw::{self, Lot};
 use crate::facts::fact::ScopeId;
 
-/// Success before anything is known.
+/// The prior success rate.
 const EVEN: f64 = 0.5;
 
-/// Runs that the word of the other kinds is worth.
+/// The weight, in runs, of the prior from the other kinds.
 const LEANING: f64 = 2.0;
 
-/// How often each run counts while nothing has ever broken in a scope (posterior reshaping, Chapelle and Li 2011). Values
-/// from 2 to 4 came to nearly the same; with more, a good way that begins unluckily is hardly tried again. After a break runs
-/// count once, for what is known may be of yesterday.
+/// The weight of each run while nothing in a scope has ever drifted (posterior reshaping, Chapelle and Li 2011). Values
+/// from 2 to 4 performed nearly the same. With more, a good strategy that starts unluckily is rarely retried. After a
+/// drift each run counts once, because the evidence may be stale.
 const RUNS_WEIGHT: f64 = 3.0;
 
-/// What runs that follow a way are expected to come to.
+/// The estimated success of the runs that follow a strategy.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Success {
-    /// The share of successes.
+    /// The success rate.
     mean: f64,
-    /// Runs that it is taken to be known from.
+    /// The effective sample size.
     runs: f64,
 }
 
-/// A share of successes, 0 to 1, drawn for runs of a scope that follow this way.
+/// Samples the success rate, from 0 to 1, of a strategy in a scope.
 pub fn success(reading: &Reading<'_>, lot: Lot, way: SignalId, scope: &ScopePath) -> f64 {
     drawn(expected(reading, way, scope), draw::standard(lot, way))
 }
 
-/// What is known of a way in a scope, leaning on the scopes beside it and beside those above.
+/// Estimates a strategy's success in a scope, with a prior from the siblings of the scope and of its ancestors.
 fn expected(reading: &Reading<'_>, way: SignalId, scope: &ScopePath) -> Success {
     let mut scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
     scopes.reverse();
@@ -65,8 +65,8 @@ fn expected(reading: &Reading<'_>, way: SignalId, scope: &ScopePath) -> Success 
     }
 }
 
-/// The share at this many standard deviations from what is expected. They are those of the angle whose squared sine the share
-/// is: by chance it varies as much near none and all as between them, by a quarter of the inverse of the runs (Anscombe 1948).
+/// Returns the rate that is `deviations` standard deviations from the estimate on the arcsine square root scale. On
+/// that scale the sampling variance is 1 / (4 × runs) at any rate, even near 0 and 1 (Anscombe 1948).
 fn drawn(expected: Success, deviations: f64) -> f64 {
     let angle = expected.mean.sqrt().asin() + deviations / (4.0 * expected.runs).sqrt();
     angle.clamp(0.0, FRAC_PI_2).sin().powi(2)

@@ -1,20 +1,22 @@
-//! Facts as bytes: rows of a store, batches on the wire, snapshots in a file. One format of contents for all three.
+//! The binary encoding of facts for store rows, wire batches and snapshot files. All three encode contents alike.
 //!
-//! A batch says who wrote and where once, in lists at its front, and refers to them by place; so a cell takes about
-//! 50 bytes. Every value carries its kind and its length, so what is damaged or cannot be costs that one value and not
-//! the batch. Rejected: a self-describing format, at twice the bytes, and one length for the whole batch, with which one
-//! bad value would spoil its neighbours.
+//! A batch lists its writers, scopes, bundles and signals once in its header and refers to them by index, so a cell
+//! takes about 50 bytes. Every value carries its kind and its length, so a corrupt or invalid value does not affect the
+//! rest of the batch, as it would with one length for the whole batch. A self-describing format would take twice the
+//! bytes.
 //!
-//! Programs of two versions work side by side, and neither loses what the other says. The kinds 1 to 6 are frozen: bytes
-//! after the content of one, or a choice in it that has no meaning, are damage, to every version alike. What a later
-//! version has to say more it says in a kind of its own that stands beside and is keyed alike. All kinds from 7 to 254
-//! have one form for good ([`Other`](crate::facts::fact::Other)), which names nothing by its place in a batch: an older
-//! program merges, keeps and passes on what it cannot read, and reads it in its rows once it has become a newer one.
-//! Whether a content of such a kind makes sense is looked at where it is read, never where it arrives, so that all
-//! versions hold the same facts. A version from [`VERSION_END`] on is another format; versions below [`WIDE`] name a
-//! tenant by 32 bits, and such facts are read, and given their full numbers by [`crate::facts::short`]. Rejected: fields added at the end
-//! of a known kind. An older node passes the value on without them, under the same stamp, and a newer one takes the two
-//! for a lie.
+//! Different releases can run side by side without losing each other's facts. Kinds 1 to 6 are frozen: every release
+//! treats trailing bytes or an unknown variant in them as corruption. A later release adds information as a new kind
+//! with a matching key. It must not append fields to a known kind, because an older node would forward the value
+//! without them under the same stamp, and a newer node would treat the two values as equivocation.
+//!
+//! Kinds 7 to 254 permanently share one form ([`Other`](crate::facts::fact::Other)), which does not refer to the
+//! header's indexes. An older release merges, stores and forwards such facts unread, and can read them from its rows
+//! after an upgrade. Their content is validated when it is read, never when it arrives, so that all releases hold the
+//! same facts.
+//!
+//! Versions from [`VERSION_END`] on are a different format. Versions below [`WIDE`] use 32-bit tenant numbers. Such
+//! facts are still read, and [`crate::facts::short`] gives them their full numbers.
 //!
 //! ```text
 //! batch    = version:u8, time:number, writers, scopes, bundles, signals, value*
@@ -48,42 +50,39 @@ pub(crate) use self::checks::{
 };
 pub use self::snapshot::{SNAPSHOT_MAGIC, SnapshotError, read_snapshot, snapshot_of};
 
-/// The version that this program writes.
+/// The format version that this release writes.
 pub const VERSION: u8 = WIDE;
 
-/// From this version on a tenant's number takes 16 bytes. Before, it took 4, for which a second name is found in minutes.
+/// The first version with 16-byte tenant numbers. Earlier ones used 4 bytes, for which a colliding name can be found in
+/// minutes.
 pub const WIDE: u8 = 128;
 
-/// From this version on the frame itself is another one, and nothing can be read.
+/// The first version with incompatible framing, which this release cannot read at all.
 pub const VERSION_END: u8 = 192;
 
-/// Why one value was not taken.
+/// The reason why a value could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Flaw {
-    /// It ends in the middle.
     #[error("the data is truncated")]
     Cut,
-    /// It does not decode.
     #[error("the data cannot be decoded")]
     Damaged,
-    /// A newer program wrote it in another frame; nothing is wrong with it.
+    /// A newer release wrote it in an incompatible format. The data is not corrupt.
     #[error("the data was written by a newer version of anthill")]
     Newer,
-    /// It is longer than anybody may write.
     #[error("the data exceeds the size limit")]
     TooLarge,
-    /// It decodes, and cannot be: more successes than runs, a time that never comes.
+    /// It decodes to impossible values, such as more successes than runs or a time too far in the future.
     #[error("the data contains impossible values")]
     Impossible,
-    /// Its path is no scope.
     #[error("invalid scope path")]
     NoScope,
-    /// Its id is not the hash of its content.
+    /// Its ID is not the hash of its content.
     #[error("the signal ID does not match its content")]
     NotItself,
 }
 
-/// The kinds of facts, as bytes. Their contents are frozen, and the list is closed.
+/// The tag bytes of the built-in kinds of facts. Their encodings are frozen, and the list is closed.
 pub(crate) mod kind {
     pub(crate) const SIGNAL: u8 = 1;
     pub(crate) const SCOPE: u8 = 2;
@@ -93,7 +92,7 @@ pub(crate) mod kind {
     pub(crate) const TOMB: u8 = 6;
 }
 
-/// A fact as a row: a key that sorts by kind and id and is the same for every value of one entry, and a value.
+/// Encodes a fact as a (key, value) row. Keys sort by kind and ID, and all values of one entry have the same key.
 pub fn row(fact: &Fact) -> (Vec<u8>, Vec<u8>) {
     let mut value = vec![VERSION];
     let stamp = fact.stamp();
@@ -125,7 +124,7 @@ pub fn row(fact: &Fact) -> (Vec<u8>, Vec<u8>) {
     (key, value)
 }
 
-/// The key of a fact's row.
+/// Returns the key of a fact's row.
 pub fn key(fact: &Fact) -> Vec<u8> {
     match fact {
         Fact::Signal { signal, .. } => {
@@ -177,7 +176,7 @@ pub fn key(fact: &Fact) -> Vec<u8> {
     }
 }
 
-/// The fact behind a row. Only its form is looked at: what a node has written it reads again.
+/// Decodes a row. Checks only its structure, so that a node can always read back its own rows.
 pub fn fact(key: &[u8], value: &[u8]) -> Result<Fact, Flaw> {
     let (version, value) = value.split_first().ok_or(Flaw::Cut)?;
     if *version >= VERSION_END {
@@ -197,8 +196,8 @@ pub fn fact(key: &[u8], value: &[u8]) -> Result<Fact, Flaw> {
     Ok(fact)
 }
 
-/// The origin of what several may say of one thing. Its key ends with it as well; without that, as in the rows of older
-/// programs, the last one to say it took the row of the others.
+/// Checks that the origin at the end of a row's key equals `origin`. Keys from older releases lack it, so that the last
+/// origin to write an entry overwrote the rows of the others.
 fn claimed(key: &mut ByteReader<'_>, origin: Origin) -> Result<Origin, Flaw> {
     if key.is_empty() || key.origin()? == origin {
         return Ok(origin);
@@ -255,7 +254,7 @@ fn fact_of(key: &mut ByteReader<'_>, value: &mut ByteReader<'_>, stamp: Stamp) -
     })
 }
 
-/// A fact of a kind of its own. Its key is as long as its row's key leaves it.
+/// Decodes an extension fact. Its key is the part of the row's key that precedes the origin.
 fn other_fact(
     key: &mut ByteReader<'_>,
     value: &mut ByteReader<'_>,
@@ -279,7 +278,7 @@ fn other_fact(
     Ok(Fact::Other { origin, stamp, other })
 }
 
-/// A scope's path under the number that it is said to have.
+/// Decodes a scope's path, and checks that it hashes to `id`.
 fn scope_fact(from: &mut ByteReader<'_>, origin: Origin, stamp: Stamp, id: ScopeId) -> Result<Fact, Flaw> {
     let path = from.text(1024)?.parse().map_err(|_| Flaw::NoScope)?;
     if ScopeId::of(&path) != id {

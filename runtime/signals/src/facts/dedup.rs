@@ -1,4 +1,4 @@
-//! The identity of a signal. Case and punctuation count, because a correction may change nothing else.
+//! Content-addressed signal IDs. Case and punctuation count, because a correction may change nothing else.
 //!
 //! Up to knowledge format 3, a lesson's ID was the hash of its [`canonical_text`]. Such IDs remain valid.
 
@@ -10,7 +10,7 @@ use anthill_contracts::ports::tool::canonical_json;
 use icu_normalizer::ComposingNormalizerBorrowed;
 use serde_json::Value;
 
-/// Symbols that stand for an operation or a unit, and so are words of their own.
+/// Symbols for operations and units, which the canonical form retains like letters.
 const OPERATORS: &str = "<>=+*%&|/\\~^$@#°€£±×÷≤≥≠";
 
 /// Returns the ID of a new signal: the hash of its scope, its polarity and its body.
@@ -52,9 +52,9 @@ pub fn legacy_id(scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> Si
     ])
 }
 
-/// Words in their canonical form: NFC, lower case, one space between words, no sentence punctuation.
+/// Returns the canonical form of a text: NFC, lower case, one space between words, and no sentence punctuation.
 ///
-/// Applying it twice changes nothing.
+/// The function is idempotent.
 pub fn canonical_text(text: &str) -> String {
     let nfc = ComposingNormalizerBorrowed::new_nfc();
     let seen: String = text.chars().filter(|c| !is_invisible(*c)).collect();
@@ -77,11 +77,11 @@ pub fn canonical_text(text: &str) -> String {
             Role::Dropped => {}
         }
     }
-    // Letters that an apostrophe held apart may compose now.
+    // Removing an apostrophe may allow further characters to compose.
     nfc.normalize(&canonical).into_owned()
 }
 
-/// What becomes of one character.
+/// The treatment of one character in the canonical form.
 enum Role {
     Kept,
     Gap,
@@ -93,7 +93,7 @@ fn role(c: char, before: Option<char>, after: Option<char>) -> Role {
     let in_word = is(before, is_word) && is(after, is_word);
     match c {
         c if is_word(c) || OPERATORS.contains(c) => Role::Kept,
-        // `don't` and `dont` say the same.
+        // `don't` and `dont` are equal.
         '\'' | '\u{2019}' if in_word => Role::Dropped,
         // `1.5`, `main.rs`, `10:30`.
         '.' if in_word => Role::Kept,
@@ -106,18 +106,18 @@ fn role(c: char, before: Option<char>, after: Option<char>) -> Role {
     }
 }
 
-/// Characters of which nothing is seen, so that they must make no difference.
+/// Whether a character is invisible, and so must not affect an ID.
 const fn is_invisible(c: char) -> bool {
     matches!(c, '\u{200B}'..='\u{200F}' | '\u{202A}'..='\u{202E}' | '\u{2060}'..='\u{2064}' | '\u{FEFF}' | '\u{00AD}')
 }
 
 fn is_word(c: char) -> bool {
-    // Marks follow the letter that they change, where NFC has no single character for both.
+    // Combining marks remain after their letter if NFC has no precomposed character.
     c.is_alphanumeric() || c == '_' || matches!(c, '\u{0300}'..='\u{036F}')
 }
 
-/// Arguments in their canonical form: JSON with sorted keys and no spaces. Values stay as they are, for a program will
-/// act on them. What is no JSON comes back trimmed.
+/// Returns the canonical form of arguments: JSON with sorted keys and no spaces. Values are unchanged, because a
+/// program will act on them. Invalid JSON is only trimmed.
 pub fn canonical_args(args: &str) -> String {
     match serde_json::from_str::<Value>(args) {
         Ok(value) => canonical_json(&value),

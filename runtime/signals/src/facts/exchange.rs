@@ -1,6 +1,5 @@
-//! The port through which nodes exchange facts: every holder of facts takes part in the same way, be it a bare replica or
-//! the knowledge of a node. So what arrives from elsewhere passes one admission, and is counted and kept like what was
-//! written here.
+//! The port through which nodes exchange facts. A bare replica and a node's knowledge base both implement it, so remote
+//! facts pass one admission step, and are counted and stored like local ones.
 
 use std::collections::BTreeSet;
 
@@ -9,29 +8,30 @@ use anthill_contracts::knowledge::signal::Origin;
 use super::fact::Fact;
 use super::replica::{Delta, Merged, Proof, Replica};
 
-/// What became of facts from elsewhere.
+/// The result of merging remote facts.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Received {
-    /// Those that were not held yet, to be kept.
+    /// The facts that were new, which the caller must persist.
     pub news: Vec<Fact>,
-    /// Facts that this node has written because of them, to be kept and sent: pairs of signals that say nearly the same.
+    /// The aliases between near duplicates that this node wrote in response, which the caller must persist and
+    /// replicate.
     pub written: Vec<Fact>,
-    /// Origins that have written two values under one stamp.
+    /// The origins that have equivocated: written two values under one stamp.
     pub offenders: BTreeSet<Origin>,
-    /// How many were held already, or had faded.
+    /// The number of facts that were already known or had expired.
     pub known: usize,
-    /// How many a tombstone covers.
+    /// The number of facts that a tombstone covers.
     pub dead: usize,
-    /// How many lie in the future; they are kept aside until then.
+    /// The number of future-dated facts, which are buffered until they are due.
     pub parked: usize,
-    /// How many were refused: by admission or by a bound.
+    /// The number of facts that admission or a limit rejected.
     pub refused: usize,
-    /// How many of the news are signals that no run is shown, because of what they say.
+    /// The number of new signals that failed validation, and so are shown to no run.
     pub unfit: usize,
 }
 
 impl Received {
-    /// Notes what became of one fact.
+    /// Records the outcome of merging one fact.
     pub fn note(&mut self, fact: &Fact, merged: Merged) {
         match merged {
             Merged::News => self.news.push(fact.clone()),
@@ -47,23 +47,23 @@ impl Received {
     }
 }
 
-/// A holder of facts that exchanges them.
+/// A store of facts that can take part in replication.
 pub trait Exchange {
-    /// What is held.
+    /// Returns the local replica.
     fn replica(&self) -> &Replica;
 
-    /// Takes in what another node has sent.
+    /// Merges a delta from another node.
     fn receive(&mut self, delta: Delta, now: u64) -> Received;
 
-    /// Keeps what vouches for a fact, to be passed on with it. Answers whether this very fact is held.
+    /// Stores the proof of a fact, to be forwarded with it. Returns whether the replica has exactly this fact.
     fn keep_proof(&mut self, fact: &Fact, proof: Proof) -> bool;
 
-    /// Has an origin believed no more that contradicts itself, in the name of a tenant of this node. Answers the tombstone,
-    /// where none stood on it.
+    /// Revokes an origin that has equivocated, on behalf of a tenant of this node. Returns the tombstone if a new one
+    /// was written.
     fn convict(&mut self, origin: Origin, tenant: u128, now: u64) -> Option<Fact>;
 }
 
-/// Facts alone, without admission: what experiments and tests exchange.
+/// A bare replica without admission checks, for experiments and tests.
 impl Exchange for Replica {
     fn replica(&self) -> &Replica {
         self

@@ -1,8 +1,8 @@
-//! Facts: what is stored, merged and gossiped. Who observed what; never what anybody thinks of it.
+//! The replicated facts. They record observations, never conclusions.
 //!
-//! Every entry is written by its origin alone, and each write raises its stamp; so the values that an entry can take
-//! form a chain, and the larger stamp wins. A maximum on chains is commutative, associative and idempotent, and a map
-//! of such entries is merged key by key with the same laws.
+//! Each entry is a single-writer register: only its origin writes it, each write raises its stamp, and the larger stamp
+//! wins. Taking the maximum of totally ordered values is commutative, associative and idempotent. A map of such
+//! entries, merged key by key, is therefore a state-based CRDT.
 
 use std::fmt;
 
@@ -18,8 +18,8 @@ mod other;
 pub(crate) use other::is_other_kind;
 pub use other::{OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, OtherId, PIN_KIND, TALLY_KIND};
 
-/// First node number of the range that the format reserves for zones, groups of nodes that would publish aggregated
-/// evidence. Node numbers are hashes or small, so none falls into the range by chance.
+/// The first node number of the range that the format reserves for zones: groups of nodes that would publish aggregated
+/// evidence. Node numbers are hashes or small integers, so none falls into the range by chance.
 pub const RESERVED_NODES_START: u64 = 0xffff_ffff_0000_0000;
 
 /// Returns whether an origin is in the reserved range. Its facts can be decoded and stored, but peers reject them.
@@ -27,23 +27,23 @@ pub const fn is_reserved(origin: Origin) -> bool {
     origin.node >= RESERVED_NODES_START
 }
 
-/// The number of a scope: a hash of its path. The path itself travels once, as a fact of its own.
+/// The ID of a scope: a hash of its path. The path itself is replicated once, as a separate fact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ScopeId(pub u64);
 
 impl ScopeId {
-    /// Stands for the tasks that a lesson matched, in the key of its comparison. No path has this number.
+    /// The pseudo scope for a lesson's comparison on the tasks that it matched. No path has this ID.
     pub const MATCHED: Self = Self(1);
 
-    /// The same for the tasks that it did not match.
+    /// The pseudo scope for a lesson's comparison on the tasks that it did not match.
     pub const UNMATCHED: Self = Self(2);
 
-    /// The number of this path.
+    /// Returns the ID of a path.
     pub fn of(path: &ScopePath) -> Self {
         Self::of_text(path.as_str())
     }
 
-    /// Returns the number of the path's first level, which identifies its scope tree.
+    /// Returns the ID of the path's first level, which identifies its scope tree.
     pub fn tree_of(path: &ScopePath) -> Self {
         let path = path.as_str();
         Self::of_text(path.split_once('/').map_or(path, |(top, _)| top))
@@ -62,35 +62,34 @@ impl fmt::Display for ScopeId {
     }
 }
 
-/// Where evidence belongs: one signal, used in one scope, by one class of bundles.
+/// The key of evidence: one signal, used in one scope, by one class of bundles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CellKey {
-    /// The signal.
     pub signal: SignalId,
     /// The scope of the runs.
     pub scope: ScopeId,
-    /// With what they were made.
+    /// The bundle class of the runs.
     pub bundle: BundleClass,
 }
 
-/// Which of two values of one entry is the newer: the incarnation of its origin, then the origin's own count of
-/// writes. The count is the origin's version, too, by which others ask for what they miss.
+/// The logical timestamp that orders the values of an entry: by the origin's incarnation, then by its sequence number.
+/// The sequence number is also the origin's version, by which other nodes request missing facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Rises when the origin has lost its count; never used again.
+    /// The incarnation. It increases when the origin has lost its sequence number, and is never reused.
     pub inc: u32,
-    /// Rises with every write of the origin, over all its entries.
+    /// The sequence number. It increases with every write of the origin, across all its entries.
     pub seq: u64,
 }
 
-/// Sums of runs, Q16.16: how many, their outcomes, and what they did better than was expected without the signal.
+/// The sums over a set of runs, in Q16.16.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sums {
-    /// Runs.
+    /// The number of runs.
     pub n: u32,
-    /// Outcomes, 0 to 1 each.
+    /// The sum of outcomes, each from 0 to 1.
     pub y: u32,
-    /// Observed advantages.
+    /// The sum of advantages: how much each run exceeded the outcome expected without the signal.
     pub adv: i64,
 }
 
@@ -98,7 +97,7 @@ impl Sums {
     /// No runs.
     pub const NONE: Self = Self { n: 0, y: 0, adv: 0 };
 
-    /// The sums after some time.
+    /// Returns the sums after `decay`.
     #[must_use]
     pub const fn after(self, decay: Decay) -> Self {
         Self {
@@ -108,8 +107,8 @@ impl Sums {
         }
     }
 
-    /// One more run, all in Q16.16. A single outcome may lie outside of 0 to 1, where its reporter errs; the sum of
-    /// outcomes stays between none and all.
+    /// Adds one run, with values in Q16.16. A debiased outcome may be outside the range from 0 to 1, so the sum of
+    /// outcomes is clamped between zero and the number of runs.
     #[must_use]
     pub fn with(self, y: i64, adv: i64) -> Self {
         let n = self.n.saturating_add(1 << 16);
@@ -121,7 +120,7 @@ impl Sums {
         }
     }
 
-    /// Adds a share of a run.
+    /// Adds a run with a fractional weight.
     #[must_use]
     pub fn with_weight(self, weight: f64, y: f64, adv: f64) -> Self {
         let [n, y, adv] = [1.0, y, adv].map(|value| fixed::from_f64(weight * value));
@@ -132,7 +131,7 @@ impl Sums {
         )
     }
 
-    /// Adds a share of a run to sums that remember about the last five runs.
+    /// Adds a weighted run to exponentially weighted sums, which cover about the last five runs.
     #[must_use]
     pub fn with_recent(self, weight: f64, y: f64, adv: f64) -> Self {
         self.scaled(1.0 - weight / 5.0).with_weight(weight, y, adv)
@@ -151,7 +150,7 @@ impl Sums {
         Self { n, y, adv }
     }
 
-    /// The sums without some of their runs. Nothing is left if a change of regime has cut them to fewer.
+    /// Subtracts some of the runs. Returns zero sums if a regime change has already discounted them to fewer runs.
     #[must_use]
     pub fn without(self, runs: Self) -> Self {
         match self.n.saturating_sub(runs.n) {
@@ -165,70 +164,72 @@ impl Sums {
     }
 }
 
-/// What one origin has seen of a signal: the pheromone. Decayed sums as of `at`.
+/// One origin's evidence for a signal, as sums that are decayed to the time `at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Cell {
-    /// Orders the values of this entry.
+    /// The stamp of this value.
     pub stamp: Stamp,
-    /// When the sums were right, in milliseconds since 1970.
+    /// The Unix time to which the sums are decayed, in milliseconds.
     pub at: u64,
-    /// The regime that the sums belong to, as the origin saw it.
+    /// The signal's regime to which the sums belong, as the origin saw it.
     pub regime: u8,
-    /// Incidents of harm.
+    /// The number of harm incidents.
     pub harm: u8,
-    /// Runs with the signal since ever, without decay.
+    /// The lifetime number of runs with the signal, without decay.
     pub total: u32,
     /// Sums with the slow half-life.
     pub slow: Sums,
     /// Sums with the fast half-life.
     pub fast: Sums,
-    /// Runs for which the signal was chosen and withheld, and their outcomes; slow half-life, Q16.16.
+    /// The number of runs from which the signal was withheld, in Q16.16 with the slow half-life.
     pub held_n: u32,
-    /// See [`Cell::held_n`].
+    /// The sum of the outcomes of the runs in [`Cell::held_n`].
     pub held_y: u32,
-    /// How often the scope around the signal had turned, as the origin saw it; like `regime`, but of all siblings.
+    /// The number of changes of the whole scope, as the origin saw it. Like `regime`, but shared by all signals of the
+    /// scope.
     #[serde(default)]
     pub era: u8,
 }
 
-/// What one origin has seen of a scope.
+/// One origin's evidence for a whole scope, and its regime votes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ScopeCell {
-    /// Orders the values of this entry.
+    /// The stamp of this value.
     pub stamp: Stamp,
-    /// When the sums were right, in milliseconds since 1970.
+    /// The Unix time to which the sums are decayed, in milliseconds.
     pub at: u64,
-    /// Runs, outcomes, and outcomes minus what the shown signals were expected to add (in `adv`); slow.
+    /// The sums of the treated runs, with the slow half-life. `adv` sums the outcomes minus the expected gains of the
+    /// shown signals.
     pub slow: Sums,
-    /// The same, fast.
+    /// Like `slow`, with the fast half-life.
     pub fast: Sums,
-    /// Runs of the control arm and their outcomes; slow half-life, Q16.16.
+    /// The number of control runs, in Q16.16 with the slow half-life.
     pub control_n: u32,
-    /// See [`ScopeCell::control_n`].
+    /// The sum of the outcomes of the runs in [`ScopeCell::control_n`].
     pub control_y: u32,
-    /// The origin's votes: signals of this scope that it saw break, and the regime that it wants for each.
+    /// The origin's votes: the signals that it saw drift in this scope, each with the proposed regime.
     pub votes: Vec<(SignalId, u8)>,
 }
 
-/// Most votes of one origin in one scope.
+/// Maximum number of votes per origin and scope.
 pub const VOTES_MAX: usize = 8;
 
-/// Whether an entry is older than anything it could hold: nothing is left after `HALF_LIVES_MAX` half-lives.
+/// Whether an entry of this age has expired: nothing is left of any evidence after `HALF_LIVES_MAX` half-lives.
 ///
-/// By age alone, because a later value of an entry must never fade before an earlier one: a node that missed the later one
-/// would keep the earlier, and give it back to those who had dropped both. The runs that are left may well be fewer in
-/// the later value, after a break or a crash, so they cannot decide.
+/// Expiry depends only on age, because a later value of an entry must never expire before an earlier one. A node that
+/// missed the later value would retain the earlier one, and send it back to nodes that had dropped both. The run count
+/// cannot decide, since a later value may have fewer runs after a drift or a crash.
 const fn is_past(age_ms: u64, params: &Params) -> bool {
     fixed::is_past(age_ms, params.slow_half_life_ms)
 }
 
 impl Cell {
-    /// Whether the evidence has faded: everybody drops it, and reads nothing of it before.
+    /// Whether the cell has expired. Every node then drops it, and reads it as empty until it does.
     pub const fn is_faded(&self, now: u64, params: &Params) -> bool {
         is_past(now.saturating_sub(self.at), params)
     }
 
-    /// The slow sums at a time; never older than they are.
+    /// Returns the slow sums decayed to `now`. A time before `at` applies no decay.
     pub const fn slow_at(&self, now: u64, params: &Params) -> Sums {
         if self.is_faded(now, params) {
             return Sums::NONE;
@@ -237,7 +238,7 @@ impl Cell {
         self.slow.after(Decay::after(age, params.slow_half_life_ms))
     }
 
-    /// The fast sums at a time.
+    /// Returns the fast sums decayed to `now`.
     pub const fn fast_at(&self, now: u64, params: &Params) -> Sums {
         if self.is_faded(now, params) {
             return Sums::NONE;
@@ -246,7 +247,7 @@ impl Cell {
         self.fast.after(Decay::after(age, params.fast_half_life_ms))
     }
 
-    /// Runs for which the signal was withheld, and their outcomes, at a time.
+    /// Returns the number of withheld runs and the sum of their outcomes, decayed to `now`.
     pub const fn held_at(&self, now: u64, params: &Params) -> (u32, u32) {
         if self.is_faded(now, params) {
             return (0, 0);
@@ -256,7 +257,7 @@ impl Cell {
         (decay.of_u32(self.held_n), decay.of_u32(self.held_y))
     }
 
-    /// The same evidence with its decay up to `now` folded in; what an origin does before it writes.
+    /// Returns the cell decayed to `now`. An origin applies this before each write.
     #[must_use]
     pub const fn brought_to(self, now: u64, params: &Params) -> Self {
         let (held_n, held_y) = self.held_at(now, params);
@@ -272,12 +273,12 @@ impl Cell {
 }
 
 impl ScopeCell {
-    /// Whether the evidence has faded: everybody drops it, and reads nothing of it before.
+    /// Whether the cell has expired. Every node then drops it, and reads it as empty until it does.
     pub const fn is_faded(&self, now: u64, params: &Params) -> bool {
         is_past(now.saturating_sub(self.at), params)
     }
 
-    /// The slow sums at a time.
+    /// Returns the slow sums decayed to `now`.
     pub const fn slow_at(&self, now: u64, params: &Params) -> Sums {
         if self.is_faded(now, params) {
             return Sums::NONE;
@@ -286,7 +287,7 @@ impl ScopeCell {
         self.slow.after(Decay::after(age, params.slow_half_life_ms))
     }
 
-    /// The fast sums at a time.
+    /// Returns the fast sums decayed to `now`.
     pub const fn fast_at(&self, now: u64, params: &Params) -> Sums {
         if self.is_faded(now, params) {
             return Sums::NONE;
@@ -295,7 +296,7 @@ impl ScopeCell {
         self.fast.after(Decay::after(age, params.fast_half_life_ms))
     }
 
-    /// Runs of the control arm and their outcomes at a time.
+    /// Returns the number of control runs and the sum of their outcomes, decayed to `now`.
     pub const fn control_at(&self, now: u64, params: &Params) -> (u32, u32) {
         if self.is_faded(now, params) {
             return (0, 0);
@@ -305,7 +306,7 @@ impl ScopeCell {
         (decay.of_u32(self.control_n), decay.of_u32(self.control_y))
     }
 
-    /// The same evidence with its decay up to `now` folded in.
+    /// Returns the cell decayed to `now`.
     #[must_use]
     pub fn brought_to(self, now: u64, params: &Params) -> Self {
         let (control_n, control_y) = self.control_at(now, params);
@@ -319,7 +320,7 @@ impl ScopeCell {
         }
     }
 
-    /// The regime that this origin wants for a signal; 0 where it never saw it break.
+    /// Returns the regime that this origin votes for, or 0 if it has no vote on the signal.
     pub fn vote_for(&self, signal: SignalId) -> u8 {
         self.votes
             .iter()
@@ -328,126 +329,107 @@ impl ScopeCell {
     }
 }
 
-/// What a tombstone is set on.
+/// The facts that a tombstone covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Target {
     /// One signal.
     Signal(SignalId),
     /// Everything that an origin has written.
     Origin(Origin),
-    /// Everything of a tenant.
+    /// Everything that a tenant has written.
     Tenant(u128),
 }
 
-/// Why a tombstone was set.
+/// The reason for a tombstone, from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Why {
-    /// It did harm, or one that it was made of did: shown to no run, kept for the record.
+    /// The target or one of its ancestors did harm. It is shown to no run, but retained for auditing.
     Quarantine,
-    /// Its origin has signed two values of one entry with one stamp.
+    /// The origin has signed two different values of one entry with the same stamp.
     Equivocation,
-    /// A person has a right to its disappearance: its content is dropped, too.
+    /// The target must be erased, for example at a person's request. Its content is deleted too.
     Erasure,
 }
 
-/// A tombstone. Once set it stands until everything that it covers has faded.
+/// A tombstone. It is retained until everything that it covers has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tomb {
-    /// On what.
     pub target: Target,
-    /// Why.
+    /// The reason for the tombstone.
     pub why: Why,
-    /// Who has set it.
+    /// The origin that wrote it.
     pub by: Origin,
-    /// When, in milliseconds since 1970.
+    /// The Unix time at which it was written, in milliseconds.
     pub at: u64,
 }
 
-/// Two signals say the same. Grow-only; the smaller id stands for both, the evidence stays where it is.
+/// A link between two near-duplicate signals. Aliases form a grow-only set. The smaller ID represents both signals, and
+/// each retains its own evidence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Alias {
-    /// The smaller id.
+    /// The smaller ID, which represents both.
     pub stands: SignalId,
-    /// The larger id.
+    /// The larger ID.
     pub follows: SignalId,
 }
 
-/// One incarnation of an origin: what it writes is counted without gaps.
+/// One incarnation of an origin, whose writes are numbered without gaps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stream {
-    /// Who writes.
     pub origin: Origin,
-    /// In which incarnation.
+    /// The incarnation.
     pub inc: u32,
 }
 
-/// One fact as it is written, kept and sent. `origin` and `stamp` say who wrote it and when in its own order; for
-/// facts that never change they are the first writer's.
+/// A fact, as it is written, stored and replicated. `origin` is its writer, and `stamp` is its position among that
+/// origin's writes. For immutable facts, both refer to the first writer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Fact {
-    /// A signal.
+    /// An origin's claim of a signal.
     Signal {
-        /// The origin's version at which it was written.
         stamp: Stamp,
-        /// The signal; its author is the origin.
+        /// The signal. Its author is the fact's origin.
         signal: Box<Signal>,
     },
-    /// The path behind a scope's number.
+    /// The path of a scope ID.
     Scope {
-        /// Who wrote it.
         origin: Origin,
-        /// The origin's version at which it was written.
         stamp: Stamp,
-        /// The path.
         path: ScopePath,
     },
-    /// Evidence of a signal.
+    /// Evidence for a signal.
     Cell {
-        /// Who wrote it.
         origin: Origin,
-        /// Of what.
         key: CellKey,
-        /// The evidence, stamped.
+        /// The evidence, which includes the stamp.
         cell: Cell,
     },
-    /// Evidence of a scope.
+    /// Evidence for a scope.
     ScopeCell {
-        /// Who wrote it.
         origin: Origin,
-        /// Of what.
         scope: ScopeId,
-        /// The evidence, stamped.
+        /// The evidence, which includes the stamp.
         cell: ScopeCell,
     },
-    /// Two signals that say the same.
+    /// A link between two near-duplicate signals.
     Alias {
-        /// Who wrote it.
         origin: Origin,
-        /// The origin's version at which it was written.
         stamp: Stamp,
-        /// Which.
         alias: Alias,
     },
-    /// A tombstone; its `by` is the origin.
-    Tomb {
-        /// The origin's version at which it was written.
-        stamp: Stamp,
-        /// The tombstone.
-        tomb: Tomb,
-    },
-    /// A fact of a kind that a later program has brought.
+    /// A tombstone. Its `by` is the fact's origin.
+    Tomb { stamp: Stamp, tomb: Tomb },
+    /// An extension fact, of a kind that was added after the built-in kinds were frozen.
     Other {
-        /// Who wrote it.
         origin: Origin,
-        /// The origin's version at which it was written.
         stamp: Stamp,
-        /// What can be known of it.
+        /// The extension fact's envelope and opaque content.
         other: Box<Other>,
     },
 }
 
 impl Fact {
-    /// Who wrote it.
+    /// Returns the origin that wrote the fact.
     pub const fn origin(&self) -> Origin {
         match self {
             Self::Signal { signal, .. } => signal.author,
@@ -460,7 +442,7 @@ impl Fact {
         }
     }
 
-    /// In which stream it was written.
+    /// Returns the stream in which the fact was written.
     pub const fn stream(&self) -> Stream {
         Stream {
             origin: self.origin(),
@@ -468,7 +450,7 @@ impl Fact {
         }
     }
 
-    /// Returns whether it is evidence: sums over the runs of one origin.
+    /// Returns whether the fact is evidence: sums over the runs of one origin.
     pub const fn is_evidence(&self) -> bool {
         match self {
             Self::Cell { .. } | Self::ScopeCell { .. } => true,
@@ -477,7 +459,7 @@ impl Fact {
         }
     }
 
-    /// The time that it speaks of, in milliseconds since 1970; 0 for facts that have none.
+    /// Returns the fact's Unix time in milliseconds, or 0 if its kind has none.
     pub const fn at(&self) -> u64 {
         match self {
             Self::Signal { signal, .. } => signal.created.0,
@@ -489,7 +471,7 @@ impl Fact {
         }
     }
 
-    /// When, in its origin's own order.
+    /// Returns the fact's position among its origin's writes.
     pub const fn stamp(&self) -> Stamp {
         match self {
             Self::Signal { stamp, .. }

@@ -1,23 +1,25 @@
-//! Fixed-point numbers that decay: whole-number arithmetic, so that equal facts read equal on every machine.
+//! Fixed-point numbers and their exponential decay. Integer arithmetic makes equal facts give equal results on every
+//! machine.
 //!
-//! Numbers are Q16.16: 65 536 is one. An age is cut into steps of a 64th of the half-life; the factor of the steps
-//! within one halving comes from a table in Q0.62, between two steps the line is straight, whole halvings are shifts.
-//! Everything truncates towards zero. Without the line, an entry that is written more often than once per step would
-//! have its age cut to nothing at each write and never fade.
+//! Numbers are Q16.16, so 65 536 is one. An age is divided into steps of 1/64 half-life. Whole half-lives are shifts,
+//! and the factor for the remaining steps comes from a Q0.62 table, with linear interpolation between steps. Everything
+//! truncates toward zero. Without interpolation, an entry that is written more than once per step would have its age
+//! rounded to zero on each write, and never decay.
 
 /// One, in Q16.16.
 pub const ONE: i64 = 1 << 16;
 
-/// Steps per halving.
+/// Table steps per half-life.
 const STEPS: u64 = 64;
 
-/// The largest age that is told apart, in milliseconds: times [`STEPS`] it still fits 64 bits.
+/// The largest age that is distinguished, in milliseconds. Multiplied by [`STEPS`], it still fits in 64 bits.
 const AGE_MAX: u64 = u64::MAX / STEPS;
 
-/// Beyond this many half-lives nothing counts any more: a millionth is left, less than the last bit of sixteen runs.
+/// The number of half-lives after which evidence expires. A millionth is then left, which for sixteen runs is about the
+/// resolution of Q16.16.
 pub const HALF_LIVES_MAX: u64 = 20;
 
-/// Whether an age lies beyond [`HALF_LIVES_MAX`] half-lives; never where nothing fades.
+/// Whether an age exceeds [`HALF_LIVES_MAX`] half-lives. Always false for a half-life of 0, which disables decay.
 pub const fn is_past(age_ms: u64, half_life_ms: u64) -> bool {
     half_life_ms != 0 && age_ms > half_life_ms.saturating_mul(HALF_LIVES_MAX)
 }
@@ -25,7 +27,7 @@ pub const fn is_past(age_ms: u64, half_life_ms: u64) -> bool {
 /// `2^(-k/64)` in Q0.62 for k = 0..64.
 static FACTORS: [u64; 64] = factors();
 
-/// Built by repeated multiplication with `2^(-1/64)`, rounded down at each step; exact to 2^-55.
+/// Builds the table by repeated multiplication with `2^(-1/64)`, rounding down at each step. It is accurate to 2^-55.
 const fn factors() -> [u64; 64] {
     // 2^(-1/64) in Q0.62.
     const STEP: u128 = 4_562_008_997_483_360_349;
@@ -46,7 +48,7 @@ const fn factors() -> [u64; 64] {
     table
 }
 
-/// How much of a number is left after some time; made once and applied to all the numbers of an entry.
+/// A decay factor, computed once and applied to all sums of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decay {
     factor: u64,
@@ -54,7 +56,7 @@ pub struct Decay {
 }
 
 impl Decay {
-    /// What is left after `age_ms` at this half-life. A half-life of 0 means that nothing ever fades.
+    /// Returns the decay after `age_ms` at this half-life. A half-life of 0 disables decay.
     pub const fn after(age_ms: u64, half_life_ms: u64) -> Self {
         if half_life_ms == 0 || age_ms == 0 {
             return Self {
@@ -65,7 +67,7 @@ impl Decay {
         if is_past(age_ms, half_life_ms) {
             return Self { factor: 0, shift: 0 };
         }
-        // No age that matters is cut: this many milliseconds are nine million years.
+        // No realistic age is clamped: the limit is nine million years.
         let age = if age_ms < AGE_MAX { age_ms } else { AGE_MAX };
         let scaled = age * STEPS;
         let steps = scaled / half_life_ms;
@@ -81,7 +83,7 @@ impl Decay {
         }
     }
 
-    /// The decayed number, truncated towards zero.
+    /// Decays a value, truncating toward zero.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_possible_wrap,
@@ -96,7 +98,7 @@ impl Decay {
         }
     }
 
-    /// The decayed number of an unsigned value.
+    /// Decays an unsigned value.
     #[expect(
         clippy::cast_possible_truncation,
         reason = "a factor of at most one makes no number larger"
@@ -106,7 +108,7 @@ impl Decay {
     }
 }
 
-/// How far the factor has fallen since a step of the table, after `rest` of `whole` of the way to the next.
+/// Interpolates the drop of the factor at `rest / whole` of the way from one table step to the next.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "a step below 64, and a part of a difference of factors"
@@ -118,7 +120,7 @@ const fn between(step: u64, rest: u64, whole: u64) -> u64 {
     } else {
         FACTORS[place + 1]
     };
-    // Division of 64 bits is many times as fast as that of 128, and serves half-lives of up to seven weeks.
+    // 64-bit division is much faster than 128-bit division, and covers half-lives of up to seven weeks.
     let way = if whole <= u32::MAX as u64 {
         (rest << 32) / whole
     } else {
@@ -127,7 +129,7 @@ const fn between(step: u64, rest: u64, whole: u64) -> u64 {
     (((FACTORS[place] - next) as u128 * way as u128) >> 32) as u64
 }
 
-/// A share between 0 and 1 as Q16.16.
+/// Converts a float to Q16.16, clamping it to ±1e9.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "the value is clamped to what fits"
@@ -136,7 +138,7 @@ pub fn from_f64(value: f64) -> i64 {
     (value.clamp(-1e9, 1e9) * 65_536.0).round() as i64
 }
 
-/// A Q16.16 number as floating point.
+/// Converts a Q16.16 number to a float.
 pub fn to_f64(value: i64) -> f64 {
     value as f64 / 65_536.0
 }

@@ -1,9 +1,9 @@
-//! Lineage: what was made of what, and what to bury when something turns out to be bad.
+//! Lineage: the derivation graph of signals, and the tombstones that a revocation needs.
 //!
-//! Signals name the signals that they were made of. Who revokes a source, a tenant or a signal wants everything that
-//! grew from it gone, too; the tombstones for that are computed here and written by the caller. Revocation only ever
-//! adds tombstones, so it commutes with everything else: a descendant that arrives later is found by the next look.
-//! Rejected: tombstones on sources, which every replica would have to resolve in the same way before it could merge.
+//! A signal lists its parents. Revoking a source, a tenant or a signal must also revoke everything derived from it.
+//! This module computes the tombstones, and the caller writes them. Revocation only adds tombstones, so it commutes
+//! with all other writes, and a descendant that arrives later is found by the next maintenance pass. There are no
+//! tombstones on sources, because every replica would have to resolve them identically before it could merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use anthill_contracts::knowledge::signal::{Origin, Signal};
 use crate::facts::fact::{Target, Tomb, Why};
 use crate::facts::replica::Replica;
 
-/// What is to be revoked.
+/// The subject of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Revocation {
     /// One signal.
@@ -24,22 +24,22 @@ pub enum Revocation {
     Source(String),
     /// Everything of a tenant.
     Tenant(u128),
-    /// Everything that a node has said, with its evidence: for this tenant, or for all.
+    /// Everything that a node has written, including its evidence.
     Node {
         /// The node's number.
         node: u64,
-        /// The tenant's number.
+        /// The tenant for which it was written, or `None` for all tenants.
         tenant: Option<u128>,
     },
 }
 
-/// Whether an origin is this node, as it works for a tenant or for any.
+/// Whether an origin belongs to this node and, if one is given, to this tenant.
 fn is_of(origin: Origin, node: u64, tenant: Option<u128>) -> bool {
     let is_meant = origin.node == node && tenant.is_none_or(|tenant| origin.tenant == tenant);
     is_meant && origin != Origin::BUILTIN
 }
 
-/// These signals and everything that was made of them, at any remove, by id. Circles of parents end by themselves.
+/// Returns these signals and all their transitive descendants. Terminates even if parents form a cycle.
 pub fn descendants(replica: &Replica, from: &[SignalId]) -> BTreeSet<SignalId> {
     let mut children: BTreeMap<SignalId, Vec<SignalId>> = BTreeMap::new();
     for signal in replica.signals() {
@@ -56,13 +56,13 @@ pub fn descendants(replica: &Replica, from: &[SignalId]) -> BTreeSet<SignalId> {
     found
 }
 
-/// The signals that a revocation names itself, without their descendants.
+/// Returns the signals that a revocation names directly, without their descendants.
 pub fn roots(replica: &Replica, what: &Revocation) -> Vec<SignalId> {
     let chosen = |pick: &dyn Fn(&Signal) -> bool| {
         let signals = replica.signals().filter(|signal| pick(signal));
         signals.map(|signal| signal.id).collect()
     };
-    // What others have said as well does not fall with a node or a tenant.
+    // Revoking a node or a tenant spares the signals that other, unrevoked origins have also claimed.
     let said_alone = |is_meant: &dyn Fn(Origin) -> bool| {
         chosen(&|signal| {
             let authors = || replica.claims(signal.id).map(|claim| claim.author);
@@ -78,19 +78,20 @@ pub fn roots(replica: &Replica, what: &Revocation) -> Vec<SignalId> {
     }
 }
 
-/// Everything that a revocation takes with it, by id.
+/// Returns all signals that a revocation affects: its roots and their descendants.
 pub fn reach(replica: &Replica, what: &Revocation) -> BTreeSet<SignalId> {
     descendants(replica, &roots(replica, what))
 }
 
-/// The tombstones to write for a revocation, without those that stand for as strong a reason. Never fewer signals are dead
-/// after it.
+/// Returns the tombstones to write for a revocation, omitting targets that have one with an equal or stronger reason.
+/// It never restores a revoked signal.
 pub fn revoke(replica: &Replica, what: &Revocation, why: Why, by: Origin, at: u64) -> Vec<Tomb> {
     let mut signals = reach(replica, what);
     let named: BTreeSet<Target> = match what {
         Revocation::Tenant(tenant) => BTreeSet::from([Target::Tenant(*tenant)]),
         Revocation::Node { node, tenant } => {
-            // What the node alone has said falls with it, and others can say it anew, such as what a bundle knows.
+            // The node's tombstone already covers the signals that only it claimed. Without tombstones of their own,
+            // other nodes can claim them again, as for a bundle's lessons.
             if why != Why::Erasure {
                 for fallen in roots(replica, what) {
                     signals.remove(&fallen);
@@ -110,7 +111,7 @@ pub fn revoke(replica: &Replica, what: &Revocation, why: Why, by: Origin, at: u6
         .collect()
 }
 
-/// The tombstones that are due because a signal was made of one that is dead and arrived after its burial.
+/// Returns the tombstones for descendants that arrived after their ancestor was revoked.
 pub fn overdue(replica: &Replica, by: Origin, at: u64) -> Vec<Tomb> {
     let mut dead: BTreeMap<Why, Vec<SignalId>> = BTreeMap::new();
     for tomb in replica.tombs() {
@@ -122,12 +123,12 @@ pub fn overdue(replica: &Replica, by: Origin, at: u64) -> Vec<Tomb> {
     if dead.is_empty() {
         return Vec::new();
     }
-    // Signals have fallen as well with all who had said them.
+    // A signal is also revoked if all origins that claimed it are.
     let held = replica.signals().map(|signal| signal.id);
     let fallen = held.filter(|signal| replica.is_dead(*signal));
     dead.entry(Why::Quarantine).or_default().extend(fallen);
     let mut due: BTreeMap<SignalId, Tomb> = BTreeMap::new();
-    // The strongest reason comes first, and stays.
+    // The strongest reason comes first and wins.
     for (why, from) in dead.into_iter().rev() {
         let grown = descendants(replica, &from).into_iter();
         for signal in grown.filter(|signal| !replica.is_dead(*signal)) {
@@ -138,7 +139,7 @@ pub fn overdue(replica: &Replica, by: Origin, at: u64) -> Vec<Tomb> {
     due.into_values().collect()
 }
 
-/// Signals that say the same as this one.
+/// Returns the signals that are transitively linked to this one as near duplicates.
 pub fn aliases(replica: &Replica, signal: SignalId) -> Vec<SignalId> {
     let mut same = BTreeSet::from([signal]);
     let mut open = vec![signal];

@@ -1,7 +1,7 @@
-//! Masks secrets, and whatever identifies a person or a machine.
+//! Redaction of secrets and of data that identifies a person or a machine.
 //!
-//! Each rule finds candidates by their shape and rejects those that read as code. Every byte outside of a match is kept, and
-//! redacting twice changes nothing.
+//! Each rule finds candidates by their shape, and skips the ones that look like code. Every byte outside a match is
+//! preserved, and redaction is idempotent.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ const OWN: &str = "[masked]";
 
 const KEY_BLOCK: &str = r"(?s)-----BEGIN.*?(?:-----END.*?-----|$)";
 const URL_USER: &str = r#"://[^\s/?#"']+@"#;
-// Latin, Greek and Cyrillic letters: scripts without spaces would make a whole sentence part of the address.
+// Only Latin, Greek and Cyrillic letters: a script without spaces would make a whole sentence part of the address.
 const EMAIL_ADDRESS: &str = r"[[:word:]À-ӿ.+-]+@(?:[[:word:]À-ӿ-]+\.)+[[:alpha:]À-ӿ]{2,}";
 const HOME: &str = r"(?:/(?:home|[Uu]sers)/|\\Users\\+)(?:[.-]?\w)+";
 const IP_V4: &str = r"[0-9]+(?:\.[0-9]+){3,}(?::[0-9]+)?";
@@ -47,14 +47,14 @@ static RULES: LazyLock<[Rule; 12]> = LazyLock::new(|| {
     ]
 });
 
-/// The operator's patterns. They apply to the whole process, because every path by which text enters the knowledge ends here.
+/// The operator's patterns. They are process-wide, because all text that enters the knowledge base passes through here.
 static OWN_RULES: RwLock<Vec<Rule>> = RwLock::new(Vec::new());
 
-/// An operator's pattern.
+/// A redaction pattern that an operator has configured.
 pub struct Mask(Regex);
 
 impl Mask {
-    /// Compiles a regular expression, or returns why it is invalid.
+    /// Compiles a regular expression, or returns the reason why it is invalid.
     pub fn new(pattern: &str) -> Result<Self, String> {
         let regex = Regex::new(pattern).map_err(|error| error.to_string())?;
         if ["", OWN, SECRET, EMAIL, ADDRESS, USER, NUMBER]
@@ -69,7 +69,7 @@ impl Mask {
     }
 }
 
-/// Masks these patterns too, from now on.
+/// Adds patterns to the process-wide redaction rules.
 pub fn mask_also(masks: Vec<Mask>) {
     let mut rules = OWN_RULES.write().unwrap_or_else(PoisonError::into_inner);
     for Mask(pattern) in masks {
@@ -83,7 +83,7 @@ pub fn mask_also(masks: Vec<Mask>) {
     }
 }
 
-/// Returns the bytes of the whole text to mask for a candidate, if any.
+/// Returns the byte range of the whole text to mask for a candidate, if any.
 type Locate = fn(&Candidate<'_>) -> Option<Range<usize>>;
 
 struct Rule {
@@ -147,7 +147,7 @@ impl Rule {
     }
 }
 
-/// Returns the redacted form of the first text of a signal that must not leave its tenant as it is.
+/// Returns the redacted form of the first of a signal's texts that redaction would change, if any.
 pub fn unfit(signal: &Signal) -> Option<String> {
     let required = signal.trigger.require.values().map(String::as_str);
     let said = match &signal.body {
@@ -162,7 +162,7 @@ pub fn unfit(signal: &Signal) -> Option<String> {
 pub fn redact(text: &str) -> String {
     let mut masked = Cow::Borrowed(text);
     let own = OWN_RULES.read().unwrap_or_else(PoisonError::into_inner);
-    // A mask changes what its neighbours look like, so the rules start over after each change.
+    // A mask changes the context of its neighbors, so the rules start over after each change.
     for _ in 0..text.len() {
         match own.iter().chain(&*RULES).find_map(|rule| rule.apply(&masked)) {
             Some(next) => masked = Cow::Owned(next),
@@ -210,7 +210,7 @@ fn home_owner(found: &Candidate<'_>) -> Option<Range<usize>> {
     let is_path = |c: char| c.is_ascii_alphanumeric() || "/._-@".contains(c);
     let parent = found.before.rsplit(|c| !is_path(c)).next()?;
     let is_home = if found.text.starts_with("/users/") {
-        // This is a route more often than a folder.
+        // `/users/` is more often a URL route than a home directory.
         parent.is_empty() && found.after.starts_with('/') && owner.starts_with(char::is_alphabetic)
     } else {
         found.text.starts_with('\\') || parent.is_empty() || parent.starts_with(['/', '-'])

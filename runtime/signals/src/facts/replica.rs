@@ -1,12 +1,12 @@
-//! A replica: the facts that one node holds, and nothing but facts.
+//! The replica: one node's copy of the facts, as a state-based CRDT.
 //!
-//! It is a map from entries, each named with its origin, to values; merging keeps, entry by entry, the value with the
-//! larger stamp. What is derived from facts lies elsewhere. Chosen: the stamp (incarnation, count) as order. Rejected:
-//! wall clocks, which lose writes when a clock steps back, and decay inside the merge, which makes the result depend on
-//! the order of arrival.
+//! It maps entries, each of which includes its origin, to values. For each entry, a merge retains the value with the
+//! larger stamp (incarnation, sequence number). Nothing derived from the facts is stored here. Wall clocks do not order
+//! writes, because a clock that steps back would lose them. Decay is not applied in the merge, because the result would
+//! depend on the order of arrival.
 //!
-//! What fades is dropped by everybody alone ([`Replica::collect`]), and arrivals that have faded are refused by the same
-//! rule; so dropping needs no record of what was dropped, and nothing comes back.
+//! Each node drops expired facts independently ([`Replica::collect`]), and rejects arriving ones by the same rule. So
+//! garbage collection needs no tombstones, and dropped facts never return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,60 +42,61 @@ mod others;
 mod shared;
 mod take;
 
-/// How far a replica has come with each stream: it holds, or has seen superseded, everything up to that count.
+/// A version vector. For each stream, the replica has every write up to this sequence number, or has seen it
+/// superseded.
 pub type Versions = BTreeMap<Stream, u64>;
 
 /// Bounds for ranges of signal IDs.
 const FIRST_ID: SignalId = SignalId::from_bytes([0; 16]);
 const LAST_ID: SignalId = SignalId::from_bytes([0xff; 16]);
 
-/// The name of an entry: of what, and by whom.
+/// The key of an entry: its subject and its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Entry {
     /// A signal.
     Signal(SignalId, Origin),
     /// A scope's path.
     Scope(ScopeId, Origin),
-    /// Evidence of a signal.
+    /// Evidence for a signal.
     Cell(CellKey, Origin),
-    /// Evidence of a scope.
+    /// Evidence for a scope.
     ScopeCell(ScopeId, Origin),
-    /// Two signals that say the same.
+    /// A link between two near-duplicate signals.
     Alias(Alias, Origin),
     /// A tombstone.
     Tomb(Target, Origin),
-    /// A fact of a kind of its own.
+    /// An extension fact.
     Other(OtherId, Origin),
 }
 
-/// What became of a fact.
+/// The outcome of merging one fact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Merged {
-    /// It was news.
+    /// The fact was new, and was stored.
     News,
-    /// The replica had it, or something newer.
+    /// The replica already had the fact, or a newer value.
     Known,
-    /// A tombstone covers it.
+    /// A tombstone covers the fact.
     Dead,
-    /// It has faded; other holders have dropped it, or will by itself.
+    /// The fact has expired. Other replicas drop it independently.
     Expired,
-    /// Its time lies more than a minute ahead; it is kept aside until then.
+    /// The fact's time is more than a minute in the future, so it is buffered until it is due.
     Parked,
-    /// It contradicts a fact that its origin has written under the same stamp. The larger hash was kept; the caller
-    /// sets a tombstone on the origin.
+    /// The origin has written a different fact under the same stamp. The one with the larger hash wins, and the caller
+    /// must write a tombstone for the origin.
     Equivocation,
-    /// A bound on what one origin may fill refuses it.
+    /// The fact was rejected because a size limit is reached.
     Full,
 }
 
-/// A signal and when something about it came in last.
+/// The claims of one signal, and the time of the latest activity on it.
 #[derive(Debug, Clone, Default)]
 struct Proposed {
     claims: Claims<(Stamp, Arc<Signal>)>,
     seen: u64,
 }
 
-/// The facts of one node.
+/// One node's replica of the facts.
 #[derive(Debug, Clone, Default)]
 pub struct Replica {
     params: Params,
@@ -111,35 +112,35 @@ pub struct Replica {
     trees: SharedMap<(ScopeId, SignalId)>,
     /// The signals whose body is an action.
     actions: BTreeSet<SignalId>,
-    /// The signals that each job proposed. Copies for reports lack it.
+    /// The signals that each job proposed. Empty in a copy for reports.
     born: BTreeSet<(JobId, SignalId)>,
-    /// The keys of `aliases` in reverse: the larger ID first.
+    /// The keys of `aliases` reversed, with the larger ID first.
     followers: BTreeSet<(SignalId, SignalId)>,
     history: History,
     changes: Changes,
-    /// Of each tombstone: the least counts of the streams that it has kept out.
+    /// For each tombstone, the lowest sequence number per stream among the facts that it has excluded.
     kept_out: BTreeMap<Target, Versions>,
-    /// What waits for its time, with what vouches for it.
+    /// Future-dated facts with their proofs, buffered until they are due.
     parked: BTreeMap<(u64, Stream, u64), (Fact, Option<Proof>)>,
     refused: u64,
     #[cfg(test)]
     bugs: Bugs,
 }
 
-/// Known bugs of merging.
+/// Merge bugs that tests can inject.
 #[cfg(test)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Bugs {
-    /// The value with the later clock wins, whatever its stamp.
+    /// The value with the later wall time wins, regardless of its stamp.
     pub merge_by_wall_clock: bool,
-    /// What is merged is decayed to the time of its arrival.
+    /// Merged values are decayed to their arrival time.
     pub decay_inside_merge: bool,
-    /// A fact written after a tombstone brings back what it covers.
+    /// A fact written after a tombstone resurrects the tombstone's target.
     pub tomb_resurrection: bool,
 }
 
 impl Replica {
-    /// An empty replica.
+    /// Creates an empty replica.
     pub fn new(params: &Params) -> Self {
         Self {
             params: params.clone(),
@@ -147,39 +148,39 @@ impl Replica {
         }
     }
 
-    /// Plants known bugs, to show that they are found.
+    /// Injects bugs, to show that the tests detect them.
     #[cfg(test)]
     pub const fn plant(&mut self, bugs: Bugs) {
         self.bugs = bugs;
     }
 
-    /// The numbers that its facts fade by.
+    /// Returns the parameters by which facts decay.
     pub const fn params(&self) -> &Params {
         &self.params
     }
 
-    /// What stands on a target, joined over everybody who set it: the strongest reason, the latest time.
+    /// Returns the join of all origins' tombstones on a target: the strongest reason and the latest time.
     pub fn tomb(&self, target: Target) -> Option<Tomb> {
         join(self.tombs.get(&target)?)
     }
 
-    /// What one origin has set on a target.
+    /// Returns one origin's tombstone on a target.
     pub fn tomb_by(&self, target: Target, origin: Origin) -> Option<Tomb> {
         let (_, tomb) = self.tombs.get(&target)?.get(origin)?;
         Some(*tomb)
     }
 
-    /// Every target with a tombstone, joined over everybody who set it.
+    /// Returns the joined tombstone of every target that has one.
     pub fn tombs(&self) -> impl Iterator<Item = Tomb> + '_ {
         self.tombs.values().filter_map(join)
     }
 
-    /// Every origin that has written something here, in order, once for each of its incarnations.
+    /// Returns the origin of every known stream, in order. An origin appears once per incarnation.
     pub fn origins(&self) -> impl Iterator<Item = Origin> + '_ {
         self.logs.iter().map(|log| log.stream.origin)
     }
 
-    /// Pairs of signals that say the same.
+    /// Returns all pairs of near-duplicate signals.
     pub fn aliases(&self) -> impl Iterator<Item = Alias> + '_ {
         self.aliases.keys().copied()
     }
@@ -228,7 +229,7 @@ impl Replica {
         cells.map(|(_, cell)| u64::from(cell.total)).sum()
     }
 
-    /// Whether a signal is shown to no run: a tombstone stands on it, or on everybody who has proposed it.
+    /// Whether a signal is revoked: a tombstone covers it, or every origin that has claimed it.
     pub fn is_dead(&self, signal: SignalId) -> bool {
         if self.tombs.is_empty() {
             return false;
@@ -236,19 +237,18 @@ impl Replica {
         if self.tombs.contains_key(&Target::Signal(signal)) {
             return true;
         }
-        // The standing claim is that of a revoked origin only if all of them are.
+        // The winning claim is from a revoked origin only if all claims are.
         self.signal(signal)
             .is_some_and(|signal| self.is_revoked(signal.author))
     }
 
-    /// Whether a tombstone stands on an origin or on its tenant.
+    /// Whether a tombstone covers an origin or its tenant.
     pub fn is_revoked(&self, origin: Origin) -> bool {
         self.tombs.contains_key(&Target::Origin(origin))
             || self.tombs.contains_key(&Target::Tenant(origin.tenant))
     }
 
-    /// A signal. Where several have proposed it, it stands as the earliest has said it that is still believed, then as the smaller
-    /// origin has.
+    /// Returns a signal. Among several claims, unrevoked origins win, then the earliest claim, then the smaller origin.
     pub fn signal(&self, id: SignalId) -> Option<&Arc<Signal>> {
         self.standing(&self.signals.get(id)?.claims)
     }
@@ -259,7 +259,7 @@ impl Replica {
         signals.min_by_key(|signal| (self.is_revoked(signal.author), signal.created, signal.author))
     }
 
-    /// What each origin has proposed under this id, in order of origins: they may share it differently.
+    /// Returns each origin's claim of a signal, in origin order. The claims may differ in visibility.
     pub fn claims(&self, id: SignalId) -> impl Iterator<Item = &Arc<Signal>> {
         let claims = self.signals.get(id).map_or(&[][..], |held| held.claims.all());
         let signals = claims.iter().map(|(_, (_, signal))| signal);
@@ -272,14 +272,14 @@ impl Replica {
         self.history.earlier(subject).is_none()
     }
 
-    /// Returns the origins of other tenants that have claimed a signal too, and how far each shares it.
+    /// Returns the other tenants' origins that have also claimed a signal, each with its visibility.
     pub fn other_tenants(&self, signal: &Signal) -> Box<[(Origin, Visibility)]> {
         let claims = self.claims(signal.id);
         let others = claims.filter(|claim| claim.author.tenant != signal.author.tenant);
         others.map(|claim| (claim.author, claim.share)).collect()
     }
 
-    /// Returns the signals of a scope tree, by ID.
+    /// Returns the signals of a scope tree, in ID order.
     pub fn tree(&self, tree: ScopeId) -> impl Iterator<Item = &Arc<Signal>> {
         let ids = self
             .trees
@@ -288,37 +288,37 @@ impl Replica {
         ids.filter_map(|((_, id), ())| self.signal(*id))
     }
 
-    /// Returns the signals whose body is an action, by ID.
+    /// Returns the signals whose body is an action, in ID order.
     pub fn actions(&self) -> impl Iterator<Item = &Arc<Signal>> {
         self.actions.iter().filter_map(|id| self.signal(*id))
     }
 
-    /// Every signal, by id.
+    /// Returns every signal, in ID order.
     pub fn signals(&self) -> impl Iterator<Item = &Arc<Signal>> {
         let held = self.signals.iter();
         held.filter_map(move |(_, held)| self.standing(&held.claims))
     }
 
-    /// The path of a scope.
+    /// Returns the path of a scope.
     pub fn scope(&self, id: ScopeId) -> Option<&ScopePath> {
         let claims = self.scopes.get(&id)?.all().iter();
         let claims = claims.filter(|(origin, _)| self.history.has(Entry::Scope(id, *origin)));
         claims.map(|(_, (_, path))| path).min()
     }
 
-    /// Whether an origin of a tenant, or of the runtime itself, has told the path of a scope.
+    /// Whether the path of a scope was written by an origin of `tenant` or is built in.
     pub fn is_named_for(&self, id: ScopeId, tenant: u128) -> bool {
         let claims = self.scopes.get(&id).map_or(&[][..], Claims::all);
         let mut tenants = claims.iter().map(|(origin, _)| origin.tenant);
         tenants.any(|named| named == tenant || named == Origin::BUILTIN.tenant)
     }
 
-    /// Every scope whose path is known.
+    /// Returns every scope whose path is known.
     pub fn scopes(&self) -> impl Iterator<Item = ScopeId> + '_ {
         self.scopes.keys().copied()
     }
 
-    /// Every scope that holds evidence, in order.
+    /// Returns every scope that has evidence, in order.
     pub fn scope_ids(&self) -> impl Iterator<Item = ScopeId> + '_ {
         let scopes = self.scope_cells.keys().copied();
         scopes.filter(|scope| self.scope_cells(*scope).next().is_some())
@@ -337,7 +337,7 @@ impl Replica {
         })
     }
 
-    /// Returns the evidence of a scope, by origin.
+    /// Returns the evidence for a scope, by origin.
     pub fn scope_cells(&self, scope: ScopeId) -> impl Iterator<Item = &(Origin, ScopeCell)> + Clone + '_ {
         let cells = self.scope_cells.get(&scope).map_or(&[][..], Claims::all).iter();
         cells.filter_map(move |held| self.scope_cell_as_read(scope, held))
@@ -363,24 +363,24 @@ impl Replica {
         self.cells.get(self.cells.slot(key)?, origin, &self.logs)
     }
 
-    /// One origin's evidence of a scope.
+    /// Returns one origin's evidence for a scope.
     pub fn scope_cell(&self, scope: ScopeId, origin: Origin) -> Option<&ScopeCell> {
         let held = self.scope_cells.get(&scope)?.get_key_value(origin)?;
         self.scope_cell_as_read(scope, held).map(|(_, cell)| cell)
     }
 
-    /// Every key that holds evidence, in no order.
+    /// Returns every key that has evidence, in arbitrary order.
     pub fn keys(&self) -> impl Iterator<Item = &CellKey> {
         let keys = self.cells.keys();
         keys.filter(|key| !self.history.is_selected() || self.cells(key).next().is_some())
     }
 
-    /// The same without measures: a mean of tokens is no mean of outcomes, so no reading of outcomes may take it in.
+    /// Like [`Self::keys`], but without measurements such as token counts, which must not be read as outcomes.
     pub fn signal_keys(&self) -> impl Iterator<Item = &CellKey> {
         self.keys().filter(|key| !key.signal.is_measure())
     }
 
-    /// The keys of one signal that hold evidence, in order.
+    /// Returns the keys at which a signal has evidence, sorted.
     pub fn keys_of(&self, signal: SignalId) -> Vec<CellKey> {
         self.cells.keys_of(signal)
     }
@@ -392,7 +392,7 @@ impl Replica {
         cells.any(|(_, cell)| cell.harm > 0)
     }
 
-    /// How many cells of signals it holds.
+    /// Returns the number of signal cells.
     pub const fn cell_count(&self) -> usize {
         self.cells.len()
     }
@@ -402,17 +402,17 @@ impl Replica {
         self.signals.len()
     }
 
-    /// How many facts bounds have refused since the start.
+    /// Returns the number of facts that limits have rejected since the replica was created.
     pub const fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// Bytes of evidence and of its order: cells and streams. Texts of signals are not counted.
+    /// Returns the memory used by cells and stream logs, in bytes. Signal texts are not counted.
     pub fn memory_bytes(&self) -> usize {
         self.cells.memory_bytes() + self.logs.memory_bytes()
     }
 
-    /// The fact behind an entry.
+    /// Returns the current value of an entry.
     pub fn fact(&self, entry: Entry) -> Option<Fact> {
         Some(match entry {
             Entry::Signal(id, origin) => {
@@ -463,26 +463,26 @@ impl Replica {
         })
     }
 
-    /// Whether this very fact is held.
+    /// Whether the replica has exactly this fact.
     pub fn holds(&self, fact: &Fact) -> bool {
         self.fact(fact.entry()).as_ref() == Some(fact)
     }
 
-    /// What is held under a count of a stream.
+    /// Returns the fact at a sequence number of a stream, if the replica still has it.
     pub fn written_at(&self, stream: Stream, seq: u64) -> Option<Fact> {
         let log = self.logs.find(stream)?;
         let (_, item) = log.between(seq.checked_sub(1)?, seq).next()?;
         self.fact_of(log, item)
     }
 
-    /// What vouches for a fact that is held.
+    /// Returns the proof of a stored fact.
     pub fn proof(&self, fact: &Fact) -> Option<&Proof> {
         let log = self.logs.find(fact.stream())?;
         log.proof(fact.stamp().seq, self.item(fact)?)
     }
 
-    /// Keeps what vouches for a fact, as long as the fact. Answers whether this very fact is held; one that waits for its
-    /// time is not yet.
+    /// Stores a fact's proof for as long as the fact. Returns whether the replica has exactly this fact. A parked fact
+    /// gets the proof too, but does not count as stored yet.
     pub fn keep_proof(&mut self, fact: &Fact, proof: Proof) -> bool {
         let place = (fact.at(), fact.stream(), fact.stamp().seq);
         let waiting = self.parked.get_mut(&place);
@@ -496,7 +496,7 @@ impl Replica {
         log.is_some_and(|log| log.keep_proof(fact.stamp().seq, item, proof))
     }
 
-    /// How a stream names a fact.
+    /// Returns the item that refers to a fact in its stream's log.
     fn item(&self, fact: &Fact) -> Option<Item> {
         match fact.entry() {
             Entry::Cell(key, _) => self.cells.slot(&key).map(Item::Slot),
@@ -504,7 +504,7 @@ impl Replica {
         }
     }
 
-    /// The names of every entry, in order.
+    /// Returns the keys of all entries, sorted.
     pub fn entries(&self) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(self.cells.len() + self.signals.len());
         for (id, held) in self.signals.iter() {
@@ -547,7 +547,8 @@ impl Replica {
         entries
     }
 
-    /// Returns a copy for reports, without the undo log and the order of the streams. It shares signals, evidence and notes.
+    /// Returns a copy for reports, without the undo log and the contents of the stream logs. It shares signals,
+    /// evidence and notes with this replica.
     #[must_use]
     pub fn for_reading(&self) -> Self {
         Self {
@@ -567,13 +568,13 @@ impl Replica {
         }
     }
 
-    /// Every fact, in order of entries.
+    /// Returns every fact, in entry order.
     pub fn facts(&self) -> impl Iterator<Item = Fact> + '_ {
         self.entries().into_iter().filter_map(|entry| self.fact(entry))
     }
 }
 
-/// The join of what several have set on one target: a maximum in each part, so that no order plays a part.
+/// Joins several origins' tombstones on one target. It takes the maximum of each part, so their order does not matter.
 fn join(claims: &Claims<(Stamp, Tomb)>) -> Option<Tomb> {
     let tombs = || claims.all().iter().map(|(_, (_, tomb))| tomb);
     let latest = tombs().max_by_key(|tomb| (tomb.at, tomb.by))?;
@@ -582,7 +583,7 @@ fn join(claims: &Claims<(Stamp, Tomb)>) -> Option<Tomb> {
 }
 
 impl Fact {
-    /// The entry that it is a value of.
+    /// Returns the key of the entry that this fact is a value of.
     pub fn entry(&self) -> Entry {
         let origin = self.origin();
         match self {
@@ -598,7 +599,7 @@ impl Fact {
 }
 
 impl Entry {
-    /// Who has written it.
+    /// Returns the origin that writes the entry.
     pub const fn origin(self) -> Origin {
         match self {
             Self::Signal(_, origin)
@@ -611,7 +612,7 @@ impl Entry {
         }
     }
 
-    /// Returns whether it names evidence.
+    /// Returns whether the entry is evidence.
     pub const fn is_evidence(self) -> bool {
         match self {
             Self::Cell(..) | Self::ScopeCell(..) => true,
@@ -620,14 +621,14 @@ impl Entry {
         }
     }
 
-    /// The name as bytes, the same on every machine: the key of a row.
+    /// Encodes the key as bytes that are the same on every machine.
     pub fn to_bytes(self) -> Vec<u8> {
         encode(&self)
     }
 }
 
 impl Replica {
-    /// Facts that count at a time, in order of entries: without those that have faded and were not dropped yet.
+    /// Returns the facts that are live at `now`, in entry order. Omits expired facts that have not been collected yet.
     pub fn living(&self, now: u64) -> impl Iterator<Item = Fact> + '_ {
         self.facts().filter(move |fact| {
             let is_retired = matches!(fact, Fact::Signal { signal, .. } if self.is_retired(signal.id, now));
@@ -635,7 +636,7 @@ impl Replica {
         })
     }
 
-    /// The facts that count at a time as bytes: equal facts, equal bytes.
+    /// Encodes the live facts canonically: equal facts give equal bytes.
     pub fn canonical_bytes(&self, now: u64) -> Vec<u8> {
         let mut bytes = Vec::new();
         for fact in self.living(now) {
@@ -651,33 +652,32 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec(value).expect("facts are plain data")
 }
 
-/// A piece of a stream without gaps: a replica that has come to `after` and takes the facts in has come to `upto`.
+/// A contiguous range of a stream. A replica at version `after` reaches `upto` by merging the range's facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// Of which stream.
     pub stream: Stream,
-    /// Up to which count the asker was.
+    /// The requester's version of the stream: the exclusive start of the range.
     pub after: u64,
-    /// Up to which count it is afterwards.
+    /// The inclusive end of the range.
     pub upto: u64,
 }
 
-/// The answer to a peer's versions. Facts that were pushed without being asked for travel without spans.
+/// The facts that a peer is missing, in reply to its version vector. Unsolicited pushes have no spans.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Delta {
-    /// What the facts complete.
+    /// The ranges that the facts cover.
     pub spans: Vec<Span>,
     /// The facts, oldest first within a stream.
     pub facts: Vec<Fact>,
 }
 
 impl Replica {
-    /// How far this replica has come with each stream.
+    /// Returns the version vector.
     pub fn versions(&self) -> Versions {
         self.logs.versions()
     }
 
-    /// The largest stamp that this replica has come to with an origin.
+    /// Returns the highest stamp that this replica has reached for an origin.
     pub fn head(&self, origin: Origin) -> Stamp {
         let mut streams = self.logs.iter().rev();
         let last = streams.find(|log| log.stream.origin == origin && log.head > 0);
@@ -687,8 +687,8 @@ impl Replica {
         })
     }
 
-    /// The count before this one of a stream that is written here: the next lower one, but where the node has started in
-    /// between. A write counts also where a later one has replaced it: the later one may still be lost.
+    /// Returns the sequence number before `seq` in a stream that this node writes. It is `seq - 1` unless a restart
+    /// skipped numbers in between. An overwritten write still counts, because the later write may yet be lost.
     pub fn written_before(&self, stream: Stream, seq: u64) -> u64 {
         match self.logs.find(stream).map(|log| log.leap) {
             Some((before, behind)) if behind == seq => before,
@@ -696,8 +696,8 @@ impl Replica {
         }
     }
 
-    /// A replica of facts that were kept, come as far as it was when they were kept. Facts and versions must have been
-    /// kept together; without versions it asks for everything again.
+    /// Loads stored facts and their version vector, which must have been stored together. Without versions, the replica
+    /// requests everything again.
     pub fn restore(&mut self, facts: impl IntoIterator<Item = Fact>, versions: &Versions, now: u64) {
         for fact in facts {
             self.merge_kept(&fact, now);
@@ -712,7 +712,7 @@ impl Replica {
         }
     }
 
-    /// Takes in an answer to this replica's versions; `each` hears what became of every fact.
+    /// Merges a delta and advances the version vector. Calls `each` with the outcome for every fact.
     pub fn absorb(&mut self, delta: Delta, now: u64, mut each: impl FnMut(&Fact, Merged)) {
         let mut stuck = Versions::new();
         for fact in delta.facts {
@@ -726,7 +726,7 @@ impl Replica {
             each(&fact, merged);
         }
         for span in delta.spans {
-            // Nothing of this piece could be taken. A replica that did not note that would ask for it for ever.
+            // Track the stream even if none of the span's facts was stored, or the replica would request them forever.
             let Some(log) = self.logs.find_or_idle(span.stream, now) else {
                 continue;
             };
@@ -739,9 +739,9 @@ impl Replica {
         }
     }
 
-    /// What a peer with these versions misses, oldest first within a stream and without gaps, at most `bytes_max` of
-    /// encoded facts, but at least one fact where there is any. Streams share the bytes, beginning with another each
-    /// time the versions have moved, so that no busy stream starves the rest.
+    /// Returns the facts that a peer with these versions is missing, oldest first within a stream and without gaps. The
+    /// delta is limited to about `bytes_max` encoded bytes, but has at least one fact if any is missing. Streams share
+    /// the limit, and the first stream rotates as the versions advance, so that a busy stream cannot starve the rest.
     pub fn delta(&self, theirs: &Versions, bytes_max: usize) -> Delta {
         self.delta_of(theirs, bytes_max, |_| true)
     }
@@ -774,7 +774,7 @@ impl Replica {
         delta
     }
 
-    /// Adds the facts of a span, about `bytes_max` of them, and returns their size in bytes.
+    /// Adds a span's facts to `delta`, up to about `bytes_max` bytes. Returns their size in bytes.
     fn add_piece(&self, log: &Log, mut span: Span, bytes_max: usize, delta: &mut Delta) -> usize {
         let mut bytes = 0;
         let mut last = span.after;
@@ -810,13 +810,13 @@ impl Replica {
         }
     }
 
-    /// The facts of [`Replica::delta`] alone.
+    /// Returns the facts of [`Replica::delta`], without the spans.
     pub fn missing(&self, theirs: &Versions, bytes_max: usize) -> Vec<Fact> {
         self.delta(theirs, bytes_max).facts
     }
 }
 
-/// Bytes of a fact as it is sent, at most. Encoding each fact to know it would cost more than sending it.
+/// Returns an upper bound on a fact's encoded size. Encoding each fact to measure it would cost more than sending it.
 pub fn encoded_bytes(fact: &Fact) -> usize {
     match fact {
         Fact::Signal { signal, .. } => {

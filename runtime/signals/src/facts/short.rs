@@ -1,8 +1,8 @@
-//! Tenants in facts of older programs, which named them by 32 bits of what names them today.
+//! Migration of the legacy 32-bit tenant numbers in older releases' facts to full numbers.
 //!
-//! Nothing in such a number says whose it is, but the names of a node's tenants do. Where two names fit, neither gets the
-//! facts: they stay, and are read for no tenant. Rejected: a tenant that asks gets what fits its name, for a name that fits
-//! is found in minutes.
+//! A legacy number is the low 32 bits of the full one, so it is resolved against the names of the node's tenants. If
+//! two names match, neither gets the facts, which stay stored but are read for no tenant. A tenant does not simply get
+//! the facts that match its name on request, because a colliding name can be found in minutes.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use anthill_contracts::knowledge::signal::Origin;
 
 use super::fact::{Fact, Target};
 
-/// Whether this may be a number of an older program. A full one is that small once in 2^96 names.
+/// Whether this may be a legacy tenant number. A full number is that small for only one in 2^96 names.
 pub const fn is_short(tenant: u128) -> bool {
     tenant != Origin::BUILTIN.tenant && tenant <= u32::MAX as u128
 }
 
-/// The full numbers of tenants, by their short ones.
+/// Maps legacy tenant numbers to full ones.
 #[derive(Debug, Clone, Default)]
 pub struct FullNumbers(BTreeMap<u128, Option<u128>>);
 
@@ -33,13 +33,13 @@ impl FromIterator<TenantId> for FullNumbers {
 }
 
 impl FullNumbers {
-    /// The full number of a tenant; the number itself where it is full, or where it is not known whose it is.
+    /// Returns a tenant's full number. Returns the number unchanged if it is already full, unknown or ambiguous.
     pub fn of(&self, tenant: u128) -> u128 {
         let full = self.0.get(&tenant).copied().flatten();
         full.filter(|_| is_short(tenant)).unwrap_or(tenant)
     }
 
-    /// The same origin with its tenant's full number.
+    /// Returns the origin with its tenant's full number.
     pub fn of_origin(&self, origin: Origin) -> Origin {
         Origin {
             tenant: self.of(origin.tenant),
@@ -47,7 +47,7 @@ impl FullNumbers {
         }
     }
 
-    /// Gives everybody whom a fact names the full number.
+    /// Replaces every legacy tenant number in a fact with the full one.
     pub fn complete(&self, fact: &mut Fact) {
         match fact {
             Fact::Signal { signal, .. } => signal.author = self.of_origin(signal.author),

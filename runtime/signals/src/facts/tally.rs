@@ -1,7 +1,8 @@
 //! Tallies: one origin's exact counts of the scored runs in one scope, by group and period.
 //!
-//! A tally is a fact of its own kind, which older versions forward unread. It is only reported, and never affects a choice. Its
-//! periods start as minutes and are merged as it grows, so that a first trial has a curve and a month still fits in one fact.
+//! A tally is an extension fact, which older releases forward unread. Its scores are only reported, and are never
+//! evidence for a choice. Its periods start as minutes and are merged as it grows, so that a first trial shows a curve
+//! and a month still fits in one fact.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// Lengths of periods. Each divides the next, so periods merge exactly.
+/// The period lengths. Each divides the next, so periods merge exactly.
 const PERIODS_MS: [u64; 6] = [
     MINUTE_MS,
     5 * MINUTE_MS,
@@ -23,7 +24,7 @@ const PERIODS_MS: [u64; 6] = [
     DAY_MS,
 ];
 
-/// Most periods of a tally, and the number of days that it covers.
+/// Maximum number of periods in a tally, and the number of days that it covers.
 const PERIODS_MAX: u64 = 30;
 
 /// Sums over the runs of one group.
@@ -31,42 +32,39 @@ const PERIODS_MAX: u64 = 30;
 pub struct GroupSums {
     /// Number of runs.
     pub runs: u64,
-    /// Their scores in thousandths.
+    /// The sum of the scores, in thousandths.
     pub score_milli: u64,
-    /// Tokens of the lessons that they were shown.
+    /// The total tokens of the lessons shown.
     pub tokens: u64,
 }
 
 /// Sums over the runs of both groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RunSums {
-    /// The treatment group.
     pub treated: GroupSums,
-    /// The control group.
     pub control: GroupSums,
 }
 
-/// One run's part of a tally.
+/// One run's contribution to a tally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScoredRun {
     /// The tenant's number.
     pub tenant: u128,
     /// The kind of task.
     pub scope: ScopeId,
-    /// When it was shown its lessons.
+    /// The time at which the run was shown its lessons.
     pub started: u64,
-    /// When its outcome was counted.
+    /// The time at which its outcome was counted.
     pub counted: u64,
-    /// What it adds.
+    /// The amounts to add.
     pub sums: RunSums,
 }
 
-/// The content of a tally.
+/// One origin's scored runs in one scope, by period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// Time of its first outcome. Earlier ones were never added, so they must not be subtracted.
+    /// The time of the first outcome. Earlier ones were never added, so they must not be subtracted.
     pub since: u64,
-    /// Length of a period.
     pub period_ms: u64,
     /// The sums by the start of their period.
     pub periods: BTreeMap<u64, RunSums>,
@@ -113,7 +111,7 @@ impl Tally {
         (fact.kind == TALLY_KIND && is_past && PERIODS_MS.contains(&tally.period_ms)).then_some(tally)
     }
 
-    /// Returns the scope that a fact counts.
+    /// Returns the scope of a tally fact.
     pub fn scope_of(fact: &Other) -> Option<ScopeId> {
         Some(ScopeId(u64::from_be_bytes(*fact.key.first_chunk()?)))
     }
@@ -146,8 +144,8 @@ impl Tally {
         }
     }
 
-    /// Subtracts the runs of another tally. If that is the older one, its periods that may hold runs that were never added here
-    /// are skipped.
+    /// Subtracts the runs of another tally. If `part` is older than this one, skips its periods that may contain runs
+    /// that were never added here.
     pub fn subtract(&mut self, part: &Self) {
         let first = if part.since < self.since { self.since } else { 0 };
         for (start, sums) in part.periods.range(first..) {

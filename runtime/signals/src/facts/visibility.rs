@@ -1,10 +1,12 @@
-//! Who may have what: the one rule for everything that is shown, exported or sent.
+//! Visibility: the single access rule for every fact that is shown, exported or sent.
 //!
-//! It is asked where facts leave, for what has left is gone: a private signal stays on its node, a tenant's facts go to
-//! those who work for the tenant, and to others goes only what was shared with them: the signal, its tombstone, and
-//! counts of five runs or more. A signal that goes to the nodes of others has helped its own tenant before, and names no
-//! secret, person or machine. Those who receive facts ask once more, as far as a fact alone can tell: a sender may be an
-//! older program, or lie. Rejected: to ask the receiver for everything, who cannot count runs that it was not told of.
+//! The sender enforces it, because a leak cannot be undone. A private signal stays on its node, and a tenant's facts go
+//! to the nodes that serve the tenant. Others get only shared data: the signal, its tombstone, and evidence from at
+//! least five runs. Before a signal goes to other tenants' nodes, it must have helped its own tenant, and must name no
+//! secret, person or machine.
+//!
+//! Receivers repeat the checks that need only the fact itself, because a sender may be an older release or dishonest.
+//! They cannot check everything, since they do not have the runs that were not sent to them.
 
 use std::collections::BTreeSet;
 
@@ -15,31 +17,31 @@ use super::fact::{Fact, ScopeId};
 use super::redact;
 use super::replica::Replica;
 
-/// Fewest runs, Q16.16, of which a count leaves its tenant.
+/// Minimum number of runs, in Q16.16, for a cell to leave its tenant.
 pub const RUNS_TO_LEAVE: u32 = 5 << 16;
 
-/// The outcomes, Q16.16, that a signal's runs inside of its tenant add up to before it goes to the nodes of others: three
+/// Minimum sum of a signal's outcomes within its tenant, in Q16.16, before it goes to other tenants' nodes: three
 /// successes.
 const SUCCESSES_TO_LEAVE: u64 = 3 << 16;
 
-/// The reader who is to have a signal: a node, and for whom it works.
+/// A reader of facts: a node, and the tenants that it serves.
 #[derive(Debug, Clone, Copy)]
 pub struct Audience<'a> {
-    /// The node's number; 0 for the reader of a file.
+    /// The node's number, or 0 for the reader of a file.
     pub node: u64,
-    /// The tenants for which it works.
+    /// The tenants that the node serves.
     pub tenants: &'a BTreeSet<u128>,
-    /// The groups that these have joined.
+    /// The groups that these tenants have joined.
     pub groups: &'a BTreeSet<u32>,
 }
 
 impl Audience<'_> {
-    /// Whether it may have all facts of an origin: those of its tenants, and the runtime's own.
+    /// Whether an origin belongs to one of the audience's tenants, or is the built-in origin.
     pub fn serves(&self, origin: Origin) -> bool {
         origin.tenant == Origin::BUILTIN.tenant || self.tenants.contains(&origin.tenant)
     }
 
-    /// Whether it may have what an origin has shared so far.
+    /// Whether the audience may see an origin's signal that has the visibility `share`.
     pub fn sees(&self, origin: Origin, share: Visibility) -> bool {
         match share {
             _ if origin == Origin::BUILTIN => true,
@@ -50,13 +52,13 @@ impl Audience<'_> {
         }
     }
 
-    /// Whether it may have a fact that its own node holds.
+    /// Whether the audience may read a fact that is stored on its own node.
     pub fn may_have(&self, replica: &Replica, fact: &Fact) -> bool {
         self.has_a_right_to(replica, fact, |_| true)
     }
 
-    /// Whether it may be sent a fact by a node that works for these tenants. Whether a signal has helped is for its own
-    /// tenant to say; others pass on what has left it.
+    /// Whether a node that serves `tenants` may send a fact to this audience. Only a signal's own tenant decides
+    /// whether it has helped, so other nodes forward signals that have already left it.
     pub fn may_be_sent(&self, replica: &Replica, fact: &Fact, tenants: &BTreeSet<u128>) -> bool {
         self.has_a_right_to(replica, fact, |signal| {
             let has_left = !tenants.contains(&signal.author.tenant);
@@ -64,7 +66,7 @@ impl Audience<'_> {
         })
     }
 
-    /// Whether it may keep a fact that another node has sent, as far as the fact alone tells.
+    /// Whether the audience may store a fact from another node, judging only by the fact itself.
     pub fn may_take(&self, fact: &Fact) -> bool {
         let origin = fact.origin();
         if self.serves(origin) {
@@ -79,17 +81,17 @@ impl Audience<'_> {
         }
     }
 
-    /// Whether a fact was shared with it. `leaves` says of a signal that is shared with others than its tenant whether it
-    /// may go there yet.
+    /// Whether a fact is shared with the audience. `leaves` decides whether a signal that is shared beyond its tenant
+    /// may leave it yet.
     fn has_a_right_to(&self, replica: &Replica, fact: &Fact, leaves: impl Fn(&Signal) -> bool) -> bool {
         let origin = fact.origin();
         let reaches =
             |signal: &Signal| self.sees(origin, signal.share) && (self.serves(origin) || leaves(signal));
         let sees = |signal: SignalId| match replica.signal(signal) {
-            // Every program has the built-in ones from the start. They need not travel; what was seen of them does.
+            // Every node has the built-in signals, so only their evidence is replicated.
             Some(signal) if signal.author == Origin::BUILTIN => self.serves(origin),
             Some(signal) => reaches(signal),
-            // Without the signal itself no node can tell how far it is shared; its tenant may have it, others not.
+            // Without the signal, its visibility is unknown, so only the origin's tenant may have the fact.
             None => self.serves(origin),
         };
         match fact {
@@ -99,17 +101,18 @@ impl Audience<'_> {
             }
             Fact::Alias { alias, .. } => sees(alias.stands) && sees(alias.follows),
             Fact::Scope { .. } | Fact::ScopeCell { .. } => self.serves(origin),
-            // This program cannot tell for how many runs a count of an unknown kind stands, so none leaves its tenant.
+            // This release cannot know how many runs the evidence of an unknown kind covers, so none of it leaves its
+            // tenant.
             Fact::Other { other, .. } if other.is_evidence() && !self.serves(origin) => false,
             Fact::Other { other, .. } => other.about.map_or_else(|| self.serves(origin), sees),
-            // No node may go on using what was found to do harm.
+            // Tombstones go to every node, so that none keeps using a harmful signal.
             Fact::Tomb { .. } => true,
         }
     }
 }
 
-/// Whether runs inside of its author's tenant have done well with a signal. Runs of the scopes below are counted at the
-/// signal's own scope, too.
+/// Whether a signal has had enough successes within its author's tenant. Runs in descendant scopes are also counted in
+/// the signal's own scope.
 fn has_helped(replica: &Replica, signal: &Signal) -> bool {
     let home = ScopeId::of(&signal.scope);
     let tenant = signal.author.tenant;

@@ -1,8 +1,8 @@
 //! The single writer of an origin's facts.
 //!
-//! Every fact of an origin gets the next count, whatever it is about; so others ask for what they miss with one number,
-//! and nothing can be written twice under one stamp. Chosen: the count lives here and is durable with the facts.
-//! Rejected: a count per entry, which needs a digest as long as the replica.
+//! All facts of an origin share one sequence, so a peer requests its missing facts with a single number, and no stamp
+//! is used twice. The counter is held here and persisted with the facts. A counter per entry would need a digest as
+//! large as the replica.
 
 use anthill_contracts::id::ScopePath;
 use anthill_contracts::knowledge::signal::{Origin, Signal};
@@ -10,25 +10,26 @@ use anthill_contracts::knowledge::signal::{Origin, Signal};
 use crate::facts::fact::{Alias, Cell, CellKey, Fact, Other, ScopeCell, ScopeId, Stamp, Target, Tomb, Why};
 use crate::facts::replica::Replica;
 
-/// Low bits of a count, for what a node writes between two starts; those above them say when it started.
+/// The low bits of a sequence number, which count the writes since a node started. The higher bits hold the start time.
 const START_BITS: u32 = 20;
 
-/// The count that a node goes on from which starts at this time.
+/// Returns the sequence number from which a node continues if it starts at `now`.
 ///
-/// What it wrote last may be lost here and held by others: by a crash, or because its store was put back from a backup. With
-/// the next count of its store it would say something else under a stamp that they know, which is what a liar does. A new
-/// incarnation at each start would do as well, and fill the versions of all nodes with streams.
+/// Peers may have writes that the node has lost in a crash or by restoring a backup. Continuing from its stored
+/// counter, it would write different values under stamps that they know, which is equivocation. A new incarnation on
+/// each start would also prevent that, but would fill every node's version vector with streams.
 pub const fn count_at_start(now: u64) -> u64 {
     now.saturating_mul(1 << START_BITS)
 }
 
-/// A moment, in milliseconds since 1970, before which a node had no such stamp to write under. Its first incarnation is the second
-/// in which it was made, and the next ones follow that.
+/// Returns a lower bound on the Unix time at which a stamp was written, in milliseconds. A node's first incarnation is
+/// the second in which it was created, and later ones count up from that.
 pub fn stamped_at(stamp: Stamp) -> u64 {
     (stamp.seq >> START_BITS).max(u64::from(stamp.inc) * 1000)
 }
 
-/// How many writes lie between two counts of a stream; where its writer has started in between, those since then.
+/// Returns the number of writes between two sequence numbers of a stream. If the writer restarted in between, counts
+/// only the writes since the restart.
 pub const fn writes_between(earlier: u64, later: u64) -> u64 {
     let distance = later.saturating_sub(earlier);
     if distance < 1 << START_BITS {
@@ -38,18 +39,17 @@ pub const fn writes_between(earlier: u64, later: u64) -> u64 {
     }
 }
 
-/// Stamps the facts of one origin and lays them into its replica.
+/// Stamps one origin's facts and inserts them into its replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Writer {
-    /// Who writes.
     pub origin: Origin,
     /// The stamp of the last fact that was written.
     pub stamp: Stamp,
 }
 
 impl Writer {
-    /// A writer that goes on where the replica's own facts end. `inc` must be larger than any that the origin has used
-    /// before where its count may have been lost, and may be the same where it is durable.
+    /// Creates a writer that continues after the origin's last fact in `replica`. If the origin's counter may have been
+    /// lost, `inc` must exceed every incarnation that it has used. Otherwise `inc` may be unchanged.
     pub fn resume(replica: &Replica, origin: Origin, inc: u32) -> Self {
         let head = replica.head(origin);
         let stamp = if head.inc >= inc {
@@ -60,26 +60,25 @@ impl Writer {
         Self { origin, stamp }
     }
 
-    /// A writer that goes on after this stamp.
+    /// Creates a writer that continues after `stamp`.
     pub const fn new(origin: Origin, stamp: Stamp) -> Self {
         Self { origin, stamp }
     }
 
-    /// The same writer, which writes under no count up to this one.
+    /// Returns a writer that uses only sequence numbers above `count`.
     #[must_use]
     pub fn beyond(mut self, count: u64) -> Self {
         self.stamp.seq = self.stamp.seq.max(count);
         self
     }
 
-    /// The stamp of the next fact.
+    /// Advances the sequence number, and returns the new stamp.
     fn next(&mut self) -> Stamp {
         self.stamp.seq += 1;
         self.stamp
     }
 
-    /// Changes this origin's evidence at a key, after its decay up to `now` is folded in. Answers the fact to keep and
-    /// to send.
+    /// Decays this origin's cell at `key` to `now` and applies `change`. Returns the fact to persist and replicate.
     pub fn cell(
         &mut self,
         replica: &mut Replica,
@@ -100,7 +99,7 @@ impl Writer {
         fact
     }
 
-    /// Changes this origin's evidence of a scope, after its decay up to `now` is folded in.
+    /// Decays this origin's cell for `scope` to `now` and applies `change`. Returns the new fact.
     pub fn scope_cell(
         &mut self,
         replica: &mut Replica,
@@ -124,13 +123,13 @@ impl Writer {
         fact
     }
 
-    /// Proposes a signal in this origin's name; `None` where the replica holds it already.
+    /// Claims a signal for this origin, or returns `None` if the replica already has it.
     pub fn signal(&mut self, replica: &mut Replica, signal: Signal) -> Option<Fact> {
         let is_held = replica.signal(signal.id).is_some();
         (!is_held).then(|| self.claim(replica, signal))
     }
 
-    /// Proposes a signal in this origin's name, also where the replica holds it in the name of others.
+    /// Claims a signal for this origin, even if other origins have claimed it.
     pub fn claim(&mut self, replica: &mut Replica, mut signal: Signal) -> Fact {
         signal.author = self.origin;
         let now = signal.created.0;
@@ -142,13 +141,13 @@ impl Writer {
         fact
     }
 
-    /// Tells the path behind a scope's number; `None` where the replica knows it.
+    /// Writes a scope's path, or returns `None` if the replica already has it.
     pub fn scope(&mut self, replica: &mut Replica, path: &ScopePath) -> Option<Fact> {
         let is_known = replica.scope(ScopeId::of(path)).is_some();
         (!is_known).then(|| self.name_scope(replica, path))
     }
 
-    /// Tells the path behind a scope's number, also where others have told it.
+    /// Writes a scope's path, even if other origins have written it.
     pub fn name_scope(&mut self, replica: &mut Replica, path: &ScopePath) -> Fact {
         let fact = Fact::Scope {
             origin: self.origin,
@@ -159,7 +158,7 @@ impl Writer {
         fact
     }
 
-    /// Says that two signals mean the same; `None` where the replica knows it.
+    /// Links two near-duplicate signals, or returns `None` if they are already linked.
     pub fn alias(&mut self, replica: &mut Replica, alias: Alias) -> Option<Fact> {
         if replica.linked(alias.stands).any(|other| other == alias.follows) {
             return None;
@@ -173,8 +172,8 @@ impl Writer {
         Some(fact)
     }
 
-    /// Writes a fact of a kind of its own; `None` where it is larger than anybody may write. Its time becomes `now`, or
-    /// that of the value that it replaces where that is the later: no value fades before one that it has replaced.
+    /// Writes an extension fact, or returns `None` if its kind or size is invalid. Its time becomes the later of `now`
+    /// and that of the value it replaces, so that no value expires before its predecessor.
     pub fn other(&mut self, replica: &mut Replica, mut other: Other, now: u64) -> Option<Fact> {
         if !other.is_sound() {
             return None;
@@ -190,9 +189,9 @@ impl Writer {
         Some(fact)
     }
 
-    /// Sets a tombstone. Setting it again makes it stand longer; a stronger reason stays.
+    /// Writes a tombstone. Writing it again extends its lifetime, and retains the stronger reason.
     pub fn tomb(&mut self, replica: &mut Replica, target: Target, why: Why, now: u64) -> Fact {
-        // No origin takes back a reason, not even the one that gave it.
+        // A reason is never weakened, even by the origin that gave it.
         let held = replica.tomb_by(target, self.origin);
         let why = held.map_or(why, |held| held.why.max(why));
         let fact = Fact::Tomb {

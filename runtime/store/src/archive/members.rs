@@ -1,4 +1,4 @@
-//! Detects the format of an archive and walks its members in order.
+//! Archive format detection and iteration over members.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -15,10 +15,11 @@ use super::{BLOCK, Kind, invalid, invalid_name, tree};
 /// Maximum bytes between two files of a tar archive: long names and other attributes, which the `tar` crate holds in memory.
 pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
 
-/// Maximum bytes after the ends of the tar archives in a gzip stream. `tar` pads to a record, by default of 10 KiB.
+/// Maximum total padding after the tar archives in a gzip stream, in bytes. `tar` pads to a whole record, 10 KiB by
+/// default.
 pub(super) const PADDING_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// The signatures of formats that are recognized only to be named in an error.
+/// Magic numbers of unsupported formats, so that an error can name the format.
 const UNSUPPORTED: [(&[u8], &str); 7] = [
     (b"BZh", "bzip2"),
     (b"\xfd7zXZ\0", "xz"),
@@ -33,17 +34,16 @@ const GZIP: &[u8] = b"\x1f\x8b";
 
 const EXPECTED: &str = "expected a tar, tar.gz or zip archive";
 
-/// One member of an archive.
 pub(super) struct Member<'a> {
     pub(super) name: Vec<u8>,
     pub(super) kind: Kind,
     pub(super) content: &'a mut dyn Read,
 }
 
-/// Receives each member with its position in the archive.
+/// A callback that receives each member with its index in the archive.
 type Visit<'a> = dyn FnMut(usize, Member<'_>) -> Result<(), StoreError> + 'a;
 
-/// Visits the members of an archive whose files may total `bytes_max`.
+/// Calls `visit` for each member. `bytes_max`, the size limit for all files, also limits gzip decompression.
 pub(super) fn each(
     source: &mut (impl Read + Seek),
     bytes_max: u64,
@@ -68,7 +68,7 @@ pub(super) fn each(
         }));
     }
     source.rewind().map_err(invalid)?;
-    // Headers and padding are not files, but take time to decompress. They may be as large as the files.
+    // Headers and padding also take time to decompress, so allow as many bytes for them as for the files.
     let mut unpacked = Gunzip(Some(GzDecoder::new(BufReader::new(source)))).take(2 * bytes_max);
     let head = block(&mut unpacked)?;
     if !starts_tar(&head) {
@@ -84,14 +84,15 @@ pub(super) fn each(
     walked
 }
 
-/// Reads one block, or less at the end.
+/// Reads one block, or less at the end of the input.
 fn block(source: &mut dyn Read) -> Result<Vec<u8>, StoreError> {
     let mut block = Vec::new();
     source.take(BLOCK).read_to_end(&mut block).map_err(invalid)?;
     Ok(block)
 }
 
-/// Returns whether a block is a tar header, or the end of an empty archive. The oldest format has only its checksum to show.
+/// Returns whether `block` is a tar header or the end of an empty archive. The oldest tar format can be recognized only
+/// by its checksum.
 fn starts_tar(block: &[u8]) -> bool {
     if block.len() as u64 != BLOCK {
         return false;
@@ -146,7 +147,7 @@ fn each_in_tar(
             head = block(rest)?;
         }
     }
-    // The checksum of a gzip stream is verified at its end.
+    // Read to the end, where the checksum of a gzip stream is verified.
     let mut trailing = rest.take(padding_left.saturating_add(1));
     let bytes = io::copy(&mut trailing, &mut io::sink()).map_err(invalid)?;
     if bytes > padding_left {
@@ -248,7 +249,8 @@ fn method_name(method: CompressionMethod) -> &'static str {
     known.map_or("an unknown", |(_, name)| name)
 }
 
-/// Decompresses consecutive gzip members. Unlike `MultiGzDecoder` it accepts the zeros that BSD tar appends in a pipe.
+/// A decoder for consecutive gzip members. Unlike `MultiGzDecoder`, it accepts the zeros that BSD tar appends in a
+/// pipe.
 struct Gunzip<R>(Option<GzDecoder<R>>);
 
 impl<R: BufRead> Read for Gunzip<R> {
@@ -267,7 +269,7 @@ impl<R: BufRead> Read for Gunzip<R> {
     }
 }
 
-/// Limits how far the `tar` crate reads ahead, since it would hold a name of any length in memory.
+/// A reader that limits how far the `tar` crate reads ahead, since the crate would buffer a name of any length.
 struct Metered<'a, R> {
     inner: R,
     allowed: &'a Cell<u64>,

@@ -16,7 +16,7 @@ const LINE_BYTES_MAX: u64 = 21;
 
 /// The attributes of a sparse file.
 pub(super) struct Sparse {
-    /// The real name, if the header has a substitute.
+    /// The real name, if the header contains a placeholder.
     pub(super) name: Option<Vec<u8>>,
     /// The size including holes.
     pub(super) bytes: u64,
@@ -24,7 +24,7 @@ pub(super) struct Sparse {
     map: Option<Vec<u64>>,
 }
 
-/// The content of a sparse file, with zeros in its holes.
+/// A reader for a sparse file that fills its holes with zeros.
 pub(super) struct Expanded<R> {
     stored: BufReader<R>,
     sparse: Sparse,
@@ -34,7 +34,7 @@ pub(super) struct Expanded<R> {
 }
 
 impl Sparse {
-    /// Returns `None` for an ordinary file.
+    /// Parses the sparse attributes of `entry`. Returns `None` for an ordinary file.
     pub(super) fn of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<Self>> {
         let mut name = None;
         let mut bytes = None;
@@ -59,7 +59,7 @@ impl Sparse {
         Ok(bytes.map(|bytes| Self { name, bytes, map }))
     }
 
-    /// Wraps the stored bytes of the file.
+    /// Returns a reader that expands the file's stored bytes.
     pub(super) fn expand<R: Read>(self, stored: R) -> Expanded<R> {
         Expanded {
             stored: BufReader::new(stored),

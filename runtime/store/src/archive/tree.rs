@@ -1,6 +1,6 @@
-//! The names of an archive as a tree in memory, in which its links are resolved.
+//! An in-memory tree of an archive's paths, used to resolve its links.
 //!
-//! Names are bytes joined by `/`. The root has the empty name.
+//! Paths are byte strings joined by `/`. The root is the empty path.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,13 +14,13 @@ use super::{ArchiveEntry, Content, Kind, invalid, invalid_name};
 /// Maximum number of files and directories. Hidden ones are counted separately, and ignored beyond the limit.
 pub(super) const ENTRIES_MAX: usize = 100_000;
 
-/// Maximum total length of their names and link targets, in bytes.
+/// Maximum total length of all names and link targets, in bytes.
 pub(super) const NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Maximum length of a path, in bytes.
 pub(super) const PATH_BYTES_MAX: usize = 1024;
 
-/// Maximum number of links that lead to one file.
+/// Maximum number of links that are followed to reach one file.
 const LINKS_MAX: usize = 16;
 
 /// Maximum number of lookups for all links of an archive.
@@ -35,19 +35,19 @@ const UNLINKED: &str = "is a hard link to a file that is not in the archive";
 #[derive(Clone)]
 enum Node {
     Directory,
-    /// A file, or the reason why this cannot be read as one.
+    /// A file, or the reason why this member cannot be read as one.
     Leaf(Result<Content, &'static str>),
     Link(Vec<u8>),
 }
 
-/// A count of names.
+/// The number and total length of names, for enforcing the limits.
 #[derive(Default)]
 struct Tally {
     names: usize,
     bytes: usize,
 }
 
-/// The members that were seen so far.
+/// The archive members seen so far, by path.
 #[derive(Default)]
 pub(super) struct Tree {
     nodes: BTreeMap<Vec<u8>, Node>,
@@ -55,7 +55,7 @@ pub(super) struct Tree {
     hidden: Tally,
 }
 
-/// Turns a tree into entries.
+/// Flattens a tree into entries by resolving its links.
 struct Resolver<'a> {
     nodes: &'a BTreeMap<Vec<u8>, Node>,
     tally: Tally,
@@ -82,7 +82,7 @@ impl Tally {
 }
 
 impl Tree {
-    /// Adds the member at this position, and the directories above it.
+    /// Adds the member with the index `member`, and its parent directories.
     pub(super) fn insert(&mut self, name: Vec<u8>, kind: Kind, member: usize) -> Result<(), StoreError> {
         let mut node = match kind {
             Kind::Directory => Node::Directory,
@@ -94,7 +94,7 @@ impl Tree {
             Kind::HardLink(target) => {
                 let target = normalized(&target).ok();
                 match target.as_ref().and_then(|target| self.nodes.get(target)) {
-                    // `tar` writes this for a file that its arguments name twice.
+                    // `tar` writes a link to itself for a file that its arguments name twice.
                     Some(_) if target.as_ref() == Some(&name) => return Ok(()),
                     Some(Node::Directory) | None => Node::Leaf(Err(UNLINKED)),
                     Some(node) => node.clone(),
@@ -249,7 +249,7 @@ impl Resolver<'_> {
     }
 }
 
-/// Returns a name without `./` and repeated slashes. Fails if it could lead outside the archive, or is too long.
+/// Removes `./` and repeated slashes from `name`. Fails if the name could escape the archive, or is too long.
 pub(super) fn normalized(name: &[u8]) -> Result<Vec<u8>, StoreError> {
     if name.starts_with(b"/") || parts(name).any(|part| part == b"..") {
         return Err(invalid_name(path(name), "points outside its directory"));

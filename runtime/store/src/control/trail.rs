@@ -1,10 +1,11 @@
-//! The operators' audit log, without I/O: how entries are hashed, chained, verified and removed.
+//! The I/O-free logic of the operators' audit log: hashing, chaining, verification and retention.
 //!
-//! Entries are removed by age and by a cap for each tenant, so a busy caller costs no other tenant its entries and does not fill
-//! the disk. Rejecting changes at the cap is no option: a key must always be revocable.
+//! Entries are removed by age and by a per-tenant cap, so a busy caller can neither evict other tenants' entries nor
+//! fill the disk. Changes are not rejected at the cap, because a key must always be revocable.
 //!
-//! The entries of each tenant form a hash chain, as do those without a tenant. A writer continues a chain from its sealed
-//! [ends](Ends), never from the rows, and [verifies](Walk) the rows that it removes. So no write repairs a chain that was tampered with.
+//! The entries of each tenant form a hash chain, as do those without a tenant. A writer extends a chain from its
+//! [sealed state](Ends), never from the rows, and [verifies](Walk) the rows that it removes. So no write repairs a
+//! chain that was tampered with.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
@@ -17,31 +18,30 @@ mod walk;
 pub use ends::{Ends, ROOT, Sealed};
 pub use walk::Walk;
 
-/// Maximum number of entries in a chain at the time that they are counted.
+/// Maximum number of entries in a chain. It is enforced only periodically.
 pub const ENTRIES_MAX: u32 = 100_000;
 
-/// Entries between two counts. A count walks over all entries of a tenant, and the change waits for it.
+/// Number of appends between two checks of the cap. A check scans all entries of a tenant, and delays the change being
+/// audited.
 pub const COUNTED_EVERY: i64 = 1_000;
 
-/// An entry as it is stored. Any field may have been tampered with.
+/// An audit entry in its stored form. Any field may have been tampered with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredEntry {
-    /// Its position in the log.
+    /// The position in the log.
     pub number: i64,
-    /// Its time.
     pub at: i64,
-    /// Its tenant.
     pub tenant: Option<String>,
     /// The caller, the command, the object and the outcome.
     pub texts: [String; 4],
     /// A hash over the time, the tenant and the texts.
     pub hash: Vec<u8>,
-    /// A hash over the previous link of its chain, its number and its hash.
+    /// A hash over the previous link in the chain, `number` and `hash`.
     pub link: Vec<u8>,
 }
 
 impl StoredEntry {
-    /// Returns an entry that has no number and no link yet.
+    /// Creates an entry that is not yet numbered or linked.
     pub fn new(entry: &AuditEntry) -> Self {
         let mut stored = Self {
             number: 0,
@@ -60,7 +60,7 @@ impl StoredEntry {
         self.tenant.as_deref().unwrap_or_default()
     }
 
-    /// Returns the entry for a list. The outcome of a damaged one reports the damage.
+    /// Converts the entry for a listing. If it is corrupt, its outcome is replaced by a notice.
     pub fn listed(self) -> AuditEntry {
         let is_intact = self.is_intact();
         let [by, command, object, mut outcome] = self.texts;
@@ -91,7 +91,7 @@ impl StoredEntry {
         Digest::of_parts(parts.chain(self.texts.iter().map(String::as_bytes)))
     }
 
-    /// Returns the link that it has after `previous`.
+    /// Computes this entry's link, given the previous link in its chain.
     fn link_after(&self, previous: Digest) -> Digest {
         Digest::of_parts([
             b"audit link",
@@ -102,7 +102,8 @@ impl StoredEntry {
     }
 }
 
-/// Names a chain in a message. The name may come from a row that was tampered with.
+/// Describes a chain's owner for a message. `name` is escaped and truncated, because it may come from a row that was
+/// tampered with.
 fn owner(name: &str) -> String {
     if name.is_empty() {
         return "of the daemon".to_owned();

@@ -1,4 +1,4 @@
-//! The rows of a job's effect ledger.
+//! Projection of a job's effect ledger.
 
 use anthill_contracts::id::{ApprovalId, TaskId};
 use anthill_contracts::job::bundle::role_of_tool;
@@ -17,7 +17,7 @@ pub(super) struct CallFacts {
     role: Option<String>,
     at: Timestamp,
     updated_at: Timestamp,
-    /// State and approval id since `updated_at`.
+    /// The state and approval ID, unchanged since `updated_at`.
     stage: (CallState, Option<ApprovalId>),
 }
 
@@ -56,7 +56,6 @@ impl JobFold {
         })
     }
 
-    /// Returns the rows of all ledger entries, in order.
     pub fn calls(&self) -> impl Iterator<Item = CallRow> {
         (0..self.calls.len()).filter_map(|position| self.call(position))
     }

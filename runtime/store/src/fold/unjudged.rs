@@ -1,4 +1,4 @@
-//! The replies that the answer cache gets only once they are known not to be rejected answers.
+//! Delays model replies from entering the answer cache until they are known not to have been rejected.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use super::MemoEntry;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Unjudged(HashMap<(TaskId, Phase), Replies>);
 
-/// A model's latest reply, or all that a program has got in one round.
+/// A model's latest reply, or all replies that a program received in one round.
 #[derive(Debug, Clone)]
 struct Replies {
     entries: Vec<MemoEntry>,
@@ -19,7 +19,7 @@ struct Replies {
 }
 
 impl Unjudged {
-    /// Notes a step with its entry for the cache, and returns the entries that it has cleared.
+    /// Records a step and its cache entry. Returns the earlier entries that this step shows to be safe to cache.
     pub(super) fn follow(
         &mut self,
         task_id: TaskId,
@@ -28,7 +28,7 @@ impl Unjudged {
     ) -> Vec<MemoEntry> {
         let key = (task_id, step.phase);
         let earlier = self.0.remove(&key).filter(|earlier| earlier.round == step.round);
-        // A reply is followed by its calls. A model's answer is followed by another request only if it was rejected.
+        // A reply is followed by its tool calls. A final answer is followed by another request only if it was rejected.
         let mut kept = match (earlier, &step.kind) {
             (Some(earlier), _) if earlier.of_program => Some(earlier),
             (Some(earlier), StepKind::Tool { tool, .. }) if tool == POST_ARTIFACT => Some(earlier),

@@ -1,4 +1,4 @@
-//! The check of a stored frame against the one before it.
+//! Verification of a stored frame against its predecessor.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
@@ -8,28 +8,23 @@ use anthill_contracts::ports::store::StoreError;
 use super::{FrameHeader, JournalHead, chain};
 use crate::encoding::decode_events;
 
-/// A frame as it is stored.
+/// A frame in its stored form, not yet verified or decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RawFrame {
-    /// Its header.
     pub header: FrameHeader,
-    /// Its encoded events.
+    /// The encoded events.
     pub body: Vec<u8>,
-    /// Its chain hash.
     pub hash: Digest,
 }
 
-/// The first thing that is wrong with a chain.
+/// The first corruption found in a journal's hash chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flaw {
-    /// The frame.
     pub seq: u64,
-    /// A description of the flaw.
     pub detail: String,
 }
 
 impl Flaw {
-    /// Describes a flaw of this frame.
     pub fn new(seq: u64, detail: &str) -> Self {
         Self {
             seq,
@@ -37,7 +32,7 @@ impl Flaw {
         }
     }
 
-    /// The flaw as an error of a read.
+    /// Converts this into [`StoreError::Corrupt`].
     pub fn of(self, job_id: JobId) -> StoreError {
         StoreError::Corrupt {
             detail: format!("frame {} of job {job_id}: {}", self.seq, self.detail),
@@ -45,17 +40,16 @@ impl Flaw {
     }
 }
 
-/// Why a walk ended early.
+/// The reason why reading a journal's frames ended early.
 #[derive(Debug)]
 pub enum WalkError {
-    /// The chain is broken.
+    /// The hash chain is broken.
     Flaw(Flaw),
-    /// It could not be read, or by this program.
+    /// A frame could not be read or decoded, or needs a newer version.
     Store(StoreError),
 }
 
 impl WalkError {
-    /// The same as an error of the port.
     pub fn of(self, job_id: JobId) -> StoreError {
         match self {
             Self::Flaw(flaw) => flaw.of(job_id),
@@ -64,10 +58,10 @@ impl WalkError {
     }
 }
 
-/// The position of a reader in a chain.
+/// A reader's position in a journal's hash chain.
 #[derive(Debug, Clone, Copy)]
 pub struct Link {
-    /// Number of the next frame.
+    /// Sequence number of the next frame.
     pub seq: u64,
     prev: Digest,
     epoch: u64,

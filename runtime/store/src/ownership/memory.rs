@@ -1,4 +1,4 @@
-//! The coordination port over [`Tables`]. Every call is complete when it returns its future.
+//! The coordinator port implemented on [`Tables`]. Every call has already completed when it returns its future.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -13,12 +13,11 @@ use anthill_contracts::ports::cluster::{
 
 use super::Tables;
 
-/// The coordinator of a single daemon. It fences no journal: the lock of the data directory admits one writer.
+/// The coordinator of a single daemon. It fences no journal, because the data directory's lock allows only one writer.
 #[derive(Debug, Default)]
 pub struct MemoryCoordinator(Mutex<Tables>);
 
 impl MemoryCoordinator {
-    /// Locks the tables.
     pub fn tables(&self) -> MutexGuard<'_, Tables> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,7 +1,7 @@
-//! The audit: walks every chain from its first frame to its head, and every body that it names.
+//! The journal audit: verifies every hash chain from its first frame to its head, and every blob that it references.
 //!
-//! What it cannot see is a journal cut *together with* its lease row by an attacker who can compute the seal; only a head
-//! that is kept elsewhere shows that.
+//! It cannot detect that a journal was truncated *together with* its lease row by an attacker who can compute the seal.
+//! Only a head stored elsewhere reveals that.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -19,13 +19,14 @@ use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::readers::{Reader, load_snapshot};
 use crate::sqlite::schema;
 
-/// Bodies remembered as sound, so that shared ones are read once; beyond that some are read again.
+/// Maximum number of blobs remembered as verified, so that shared ones are read only once. Beyond it, some are read
+/// again.
 const KNOWN_SOUND_MAX: usize = 1_000_000;
 
-/// The jobs that are listed at once.
+/// Number of jobs listed per query.
 const PAGE_JOBS: i64 = 1000;
 
-/// Walks all jobs in little memory, for which it reads shared bodies repeatedly. Returns their flaws.
+/// Verifies all jobs and returns the violations. To save memory, it may read shared blobs repeatedly.
 pub(crate) fn flaws(reader: &Reader, is_wanted: &dyn Fn() -> bool) -> Result<Vec<AuditFlaw>, StoreError> {
     let mut audit = Audit {
         reader,
@@ -37,7 +38,7 @@ pub(crate) fn flaws(reader: &Reader, is_wanted: &dyn Fn() -> bool) -> Result<Vec
     Ok(audit.report.flaws)
 }
 
-/// Walks one job, or all of them, for as long as the report is wanted.
+/// Verifies one job, or all of them. Stops early once `is_wanted` returns `false`.
 pub(crate) fn verify(
     reader: &Reader,
     job_id: Option<JobId>,
@@ -60,7 +61,7 @@ pub(crate) fn verify(
     Ok(audit.report)
 }
 
-/// Remembers a body as sound, and forgets all others where there are too many.
+/// Remembers a blob as verified, first clearing the set if it is full.
 fn remember(sound: &mut HashSet<Digest>, digest: Digest) {
     if sound.len() >= KNOWN_SOUND_MAX {
         sound.clear();
@@ -76,7 +77,7 @@ struct Audit<'a> {
 }
 
 impl Audit<'_> {
-    /// `trim` may forget sound bodies after each page of jobs.
+    /// Verifies all jobs. `trim` is called after each page of jobs, and may shrink the set of verified blobs.
     fn walk_all(&mut self, trim: fn(&mut HashSet<Digest>)) -> Result<(), StoreError> {
         let mut after = i64::MIN;
         loop {
@@ -99,7 +100,8 @@ impl Audit<'_> {
         }
     }
 
-    /// Walks a job. One that is removed meanwhile loses files of its bodies while its frames are still seen: no flaw.
+    /// Verifies a job, and discards its violations if it was removed meanwhile: its blob files can disappear while its
+    /// frames are still visible.
     fn walk_unless_removed(&mut self, job_id: JobId) -> Result<(), StoreError> {
         let flaws = self.report.flaws.len();
         self.walk(job_id)?;
@@ -109,7 +111,7 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// Walks one job within one read transaction, so that a running writer does not disturb it.
+    /// Verifies one job in a single read transaction, so that a concurrent writer does not interfere.
     fn walk(&mut self, job_id: JobId) -> Result<(), StoreError> {
         let tx = self.reader.begin()?;
         let lease = match leases::load(&tx, job_id) {
@@ -147,7 +149,7 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// Looks behind the head, and at the snapshot.
+    /// Checks that no frames follow the head, and that the snapshot is intact.
     fn check_ends(&mut self, tx: &rusqlite::Connection, lease: &LeaseRow) -> Result<(), StoreError> {
         let last = frames::last_stored(tx, lease)?;
         if last > lease.head.last_seq {
@@ -162,7 +164,7 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// Reads the links of a chain up to the first that is known to be sound.
+    /// Verifies a chain of blobs backwards, up to the first that is already verified.
     fn check_chain(&mut self, last: Digest) -> Result<(), StoreError> {
         let mut read = Vec::new();
         let mut link = Some(last);
@@ -187,7 +189,8 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// Frames whose job has no lease row and was not removed: the row was deleted. They are told under the job with no id.
+    /// Reports frames whose job has no lease row and was not removed, which means that the row was deleted. They are
+    /// reported under the all-zero job ID.
     fn look_for_strays(&mut self) -> Result<(), StoreError> {
         let journal = &self.reader.journal;
         let removed = match schema::user_version(journal).map_err(read_failure)? {

@@ -1,7 +1,7 @@
-//! Backup and restore of a data directory. Everything here blocks on the disk.
+//! Backup and restore of a data directory. All functions block on disk I/O.
 //!
-//! A backup takes no lock on the store, so it works beside any process that holds the directory, including one of an older version.
-//! Neither a backup nor a restore migrates the data: a rollback needs it in its old format.
+//! A backup takes no lock on the store, so it can run alongside any process that holds the directory, including an
+//! older version. Neither a backup nor a restore migrates the data, because a rollback needs it in its old format.
 
 use std::fs;
 use std::io;
@@ -32,22 +32,19 @@ use archive::Archive;
 use files::failure;
 use scratch::Scratch;
 
-/// The treatment of a file or of data that is already at the target.
+/// The policy for a file or data that already exists at the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Existing {
-    /// Fail, and change nothing.
     Refuse,
-    /// Replace it.
     Replace,
 }
 
-/// A backup that was written and verified.
+/// The result of a backup that was written and verified.
 #[derive(Debug, Serialize)]
 pub struct Written {
-    /// Its description.
     #[serde(flatten)]
     pub manifest: Manifest,
-    /// The size of the file.
+    /// The size of the backup file.
     pub bytes: u64,
     /// Entries of the data directory that anthill did not create, and that the backup leaves out.
     pub skipped: Vec<String>,
@@ -97,7 +94,7 @@ pub fn create(dir: &Path, file: &Path, existing: Existing, now: Timestamp) -> Re
     })
 }
 
-/// Resolves the data directory, which must have data and must not have lost a database.
+/// Resolves the data directory. Fails if it has no data or has lost a database.
 fn source(dir: &Path) -> Result<PathBuf, UserError> {
     match directory::find(dir) {
         // A node may have keys or knowledge before it has run a job.
@@ -108,7 +105,7 @@ fn source(dir: &Path) -> Result<PathBuf, UserError> {
     fs::canonicalize(dir).map_err(|error| failure("read", dir, &error))
 }
 
-/// Resolves the backup's directory and path, and refuses a path that must not be written.
+/// Resolves the backup file's parent directory and path. Rejects a path that must not be written.
 fn target(dir: &Path, file: &Path, existing: Existing) -> Result<(PathBuf, PathBuf), UserError> {
     let refused = |why: &str| {
         let message = format!("invalid backup file `{}`: {why}", file.display());

@@ -1,7 +1,8 @@
-//! Bodies by content: compressed where it helps, stored once, checked whenever they are read.
+//! Content-addressed blob storage. Blobs are compressed if that saves space, stored once, and verified on every read.
 //!
-//! Up to 256 KiB a body lies inside the database, where it is written and synced together with the frame that names
-//! it. Above, a file is faster; it is synced, and its name as well, before the frame is even handed to the writer.
+//! A blob of up to 256 KiB is stored in the database, and is written and synced together with the frame that references
+//! it. For larger blobs a file is faster. The file and its directory entry are synced before the frame is handed to the
+//! writer.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,16 +19,16 @@ use crate::packing::{BLOB_BYTES_MAX, Packing, check_length, damaged, pack, resto
 use crate::sqlite::directory;
 use crate::sqlite::failure::{io_failure, read_failure, stopped};
 
-/// Longest body inside the database, before compression.
+/// Maximum uncompressed size of a blob that is stored in the database.
 pub(crate) const INLINE_BYTES_MAX: usize = 256 * 1024;
 
-/// Maximum number of cached compressed bodies.
+/// Maximum number of cached compressed blobs.
 const SHARED_MAX: usize = 64;
 
 const FOLDER: &str = "blobs";
 const UNFINISHED: &str = "unfinished";
 
-/// How a body is stored; the numbers are part of the format.
+/// The location and encoding of a stored blob. The discriminants are part of the on-disk format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     Plain = 0,
@@ -48,7 +49,7 @@ impl Form {
     }
 }
 
-/// A body that is ready to be written together with the frame that names it.
+/// A blob that is ready to be written together with the frame that references it.
 #[derive(Debug, Clone)]
 pub(crate) struct PreparedBlob {
     digest: Digest,
@@ -64,16 +65,15 @@ enum Body {
     InFile(FileHold),
 }
 
-/// Keeps the file of a body as long as it is held outside of the folder as well.
+/// A guard that prevents a blob's file from being removed while a clone exists outside the [`BlobFolder`].
 pub(crate) type FileHold = Arc<()>;
 
 impl PreparedBlob {
-    /// Its address.
     pub(crate) const fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// What keeps its file, where it has one. To be held until the row is durable.
+    /// Returns the guard for the blob's file, if it has one. Hold it until the row is durable.
     pub(crate) fn file(&self) -> Option<FileHold> {
         match &self.body {
             Body::InFile(hold) => Some(Arc::clone(hold)),
@@ -81,12 +81,12 @@ impl PreparedBlob {
         }
     }
 
-    /// Bytes that the writer puts into the database.
+    /// Returns the number of bytes that the writer inserts into the database.
     pub(crate) fn stored_bytes(&self) -> usize {
         self.inline().map_or(0, <[u8]>::len)
     }
 
-    /// Bytes that it takes on the disk; in a file, as many as before it was compressed.
+    /// Returns the blob's size on disk. A blob in a file counts with its uncompressed size.
     pub(crate) fn disk_bytes(&self) -> usize {
         self.inline().map_or(self.bytes, <[u8]>::len)
     }
@@ -100,21 +100,21 @@ impl PreparedBlob {
     }
 }
 
-/// The folder of the bodies that are too large for the database.
+/// The directory for blobs that are too large for the database.
 #[derive(Debug)]
 pub(crate) struct BlobFolder {
     root: PathBuf,
     unfinished: AtomicU64,
-    /// Files that appends on their way need.
+    /// Guards for the files that in-flight appends need.
     held: Mutex<BTreeMap<Digest, FileHold>>,
-    /// Cache of compressed bodies that many jobs share.
+    /// Cache of compressed blobs that many jobs share.
     shared: Mutex<BTreeMap<Digest, PreparedBlob>>,
-    /// Whether another store may have the folder by now. It changes only while `held` is locked.
+    /// Whether the store is closed, so that another may now own the directory. Changes only while `held` is locked.
     is_closed: AtomicBool,
 }
 
 impl BlobFolder {
-    /// The folder below a data directory.
+    /// Creates a handle for the blob directory of the data directory `dir`.
     pub(crate) fn new(dir: &Path) -> Self {
         Self {
             root: dir.join(FOLDER),
@@ -125,18 +125,18 @@ impl BlobFolder {
         }
     }
 
-    /// Lets no file be removed from here any more: the next store may count on it.
+    /// Prevents further file removals, because the next store to open the directory may rely on the files.
     pub(crate) fn close(&self) {
         let _held = self.held();
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Removes what a killed process left half written. Only the owner of the data directory may do this.
+    /// Removes partial files left by a killed process. Only the process that has locked the data directory may call
+    /// this.
     pub(crate) fn sweep(&self) -> Result<(), StoreError> {
         let folder = self.root.join(UNFINISHED);
         match fs::remove_dir_all(&folder) {
@@ -146,7 +146,7 @@ impl BlobFolder {
         }
     }
 
-    /// Compresses a body where that helps and, where it is large, makes its file durable.
+    /// Compresses a blob if that saves space. A large blob is also written durably to its file.
     pub(crate) fn prepare(&self, blob: &Blob) -> Result<PreparedBlob, StoreError> {
         let bytes = blob.bytes().len();
         check_length(bytes)?;
@@ -158,7 +158,7 @@ impl BlobFolder {
             } else {
                 Form::FilePlain
             };
-            // Before it is looked for: from now on it stays, or is written anew.
+            // Take the guard before checking for the file, so that the file is either retained or rewritten.
             let hold = self.hold(digest);
             self.write_file(digest, form, packed.as_deref().unwrap_or(blob.bytes()))?;
             return Ok(PreparedBlob {
@@ -184,7 +184,7 @@ impl BlobFolder {
         })
     }
 
-    /// Like [`Self::prepare`], but cached: for a body that many jobs share.
+    /// Like [`Self::prepare`], but cached, for a blob that many jobs share.
     pub(crate) fn prepare_shared(&self, blob: &Blob) -> Result<PreparedBlob, StoreError> {
         let shared = || self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = shared().get(&blob.digest()) {
@@ -201,7 +201,7 @@ impl BlobFolder {
         Ok(prepared)
     }
 
-    /// Removes the files of bodies that have no row: a removal leaves them, and so do a refused append and a killed process.
+    /// Removes blob files that have no row. They are left by removals, rejected appends and killed processes.
     pub(crate) fn remove_strays(
         &self,
         has_row: impl Fn(Digest) -> Result<bool, StoreError>,
@@ -209,7 +209,7 @@ impl BlobFolder {
         for folder in entries(&self.root)? {
             for path in entries(&folder)? {
                 let Some(digest) = digest_of(&path) else { continue };
-                // As long as this is locked no append can begin to count on the file.
+                // While this lock is held, no append can start to rely on the file.
                 let held = self.held();
                 if self.is_closed.load(Ordering::Relaxed) {
                     return Err(stopped("the store is closed".to_owned()));
@@ -268,8 +268,8 @@ impl BlobFolder {
             directory::write_synced(&unfinished, bytes).map_err(|error| io_failure(&path, &error))?;
             fs::rename(&unfinished, &path).map_err(|error| io_failure(&path, &error))?;
         }
-        // Also where the file is there already: its writer may not have come this far yet, and this append must
-        // not be acknowledged on a name that a power cut takes away.
+        // Sync even if the file already exists. Its writer may not have synced yet, and this append must not be
+        // acknowledged while a power failure could lose the directory entry.
         directory::sync(folder)?;
         directory::sync(&self.root)
     }
@@ -281,18 +281,18 @@ impl BlobFolder {
             File::open(&path).and_then(|file| file.take(BLOB_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
         match read {
             Ok(_) => Ok(bytes),
-            // Its path is left out: journals repeat this, and tenants read them. The address says which file it is.
+            // Omit the path, because this message is journaled and tenants can read it. The digest identifies the file.
             Err(error) => Err(damaged(digest, &format!("failed to read the file: {error}"))),
         }
     }
 }
 
-/// Whether an append holds a file beside the folder itself.
+/// Whether an append holds the guard, in addition to the folder's own reference.
 fn is_held(hold: &FileHold) -> bool {
     Arc::strong_count(hold) > 1
 }
 
-/// What lies in a folder, if there is one.
+/// Lists a directory. A missing directory counts as empty.
 fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let found = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -302,14 +302,14 @@ fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
     paths.map_err(|error| io_failure(folder, &error))
 }
 
-/// The address of the body that a file holds.
+/// Parses a blob's digest from the path of its file.
 fn digest_of(path: &Path) -> Option<Digest> {
     let folder = path.parent()?.file_name()?.to_str()?;
     let name = path.file_stem()?.to_str()?;
     format!("b3:{folder}{name}").parse().ok()
 }
 
-/// Writes a body's row, and answers whether it is new; one that is there already is left as it is.
+/// Inserts a blob's row unless it exists, and returns whether it was inserted.
 pub(crate) fn insert(conn: &Connection, blob: &PreparedBlob) -> rusqlite::Result<bool> {
     let sql = "INSERT OR IGNORE INTO blobs (digest, form, bytes, body) VALUES (?1, ?2, ?3, ?4)";
     let row = params![
@@ -322,13 +322,13 @@ pub(crate) fn insert(conn: &Connection, blob: &PreparedBlob) -> rusqlite::Result
     Ok(inserted > 0)
 }
 
-/// Whether a body has a row.
+/// Whether a blob has a row.
 pub(crate) fn exists(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> {
     conn.prepare_cached("SELECT 1 FROM blobs WHERE digest = ?1")?
         .exists([digest.as_bytes()])
 }
 
-/// Reads a body and checks it against its address.
+/// Reads a blob and checks it against its digest.
 pub(crate) fn read(conn: &Connection, folder: &BlobFolder, digest: Digest) -> Result<Blob, StoreError> {
     let sql = "SELECT form, bytes, body FROM blobs WHERE digest = ?1";
     let mut statement = conn.prepare_cached(sql).map_err(read_failure)?;

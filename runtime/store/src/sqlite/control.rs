@@ -1,10 +1,12 @@
-//! Small facts of a daemon in a `SQLite` file of their own: its keys, and which job was submitted under which name.
+//! The control store in its own `SQLite` file: small daemon records, such as API keys and the idempotency keys of jobs.
 //!
-//! Commands write here beside a running daemon, and `SQLite` arbitrates between them: one statement looks at the version
-//! of a row and replaces it. So no process has the file for itself, and the lock of the data directory plays no part. One
-//! connection behind a mutex is enough for a few writes a second. Every row carries a hash; one that does not fit it is
-//! told as damaged, and in a list it has lost its value. After a failed write the file is opened anew before anything else is
-//! done with it. One that is deleted is written anew from what the connection still holds. The [trail] of who has changed what lies beside these rows.
+//! CLI commands write to it alongside a running daemon, and `SQLite` arbitrates between them: a single statement checks
+//! a row's version and replaces the row. So no process has exclusive access, and the data directory's lock is not
+//! involved. One connection behind a mutex is enough for a few writes per second.
+//!
+//! Every row has a hash. A row that does not match its hash is reported as corrupt, and is listed without its value.
+//! After a failed write, the file is reopened before any other operation. A deleted file is recreated from the open
+//! connection. The [audit log](trail) is stored in the same file.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -33,7 +35,7 @@ mod trail;
 use cache::RowCache;
 pub use trail::verify_trail;
 
-/// Version of the tables.
+/// The schema version.
 const FORMAT: u32 = formats::CONTROL.known;
 
 const TABLE: &str = "
@@ -48,40 +50,40 @@ const TABLE: &str = "
     ) STRICT, WITHOUT ROWID;
 ";
 
-/// Most memory for pages, in KiB.
+/// Maximum size of the page cache, in KiB.
 const CACHE_KIB: i64 = 1024;
 
-/// What a write adds to the write-ahead log beside its value: two pages.
+/// Bytes that a write adds to the write-ahead log in addition to its value: two pages.
 const WRITE_BYTES: u64 = 8192;
 
-/// Bytes in the log after which it is copied into the database.
+/// Size of the write-ahead log that triggers a checkpoint.
 const CHECKPOINT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Where the key of the first admin lies.
+/// The file that stores the first admin's key.
 const ADMIN_KEY_FILE: &str = "admin.key";
 
-/// The same while it is written.
+/// The name of the admin key file while it is being written.
 const ADMIN_KEY_DRAFT: &str = "admin.key.new";
 
-/// The small facts of a data directory. Several processes may have it open.
+/// The control database of a data directory. Several processes may have it open.
 pub struct ControlDb {
     dir: PathBuf,
     open: Arc<Mutex<Open>>,
     cache: Arc<RowCache>,
 }
 
-/// The connection and what is known of it.
+/// A connection to the control database, with its health and cache.
 struct Open {
     conn: Connection,
     file: OpenFile,
     health: Health,
     cache: Arc<RowCache>,
-    /// About how many bytes this process has added to the log since it was last copied.
+    /// Approximate number of bytes that this process has added to the write-ahead log since the last checkpoint.
     log_bytes: u64,
 }
 
 impl ControlDb {
-    /// Opens the facts of a data directory, and makes both where there are none. Blocks on the disk.
+    /// Opens the control database, creating it and the data directory if necessary. Blocks on disk I/O.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
         let dir = directory::share(dir, |dir| {
             directory::check_control(dir)?;
@@ -92,7 +94,8 @@ impl ControlDb {
         Ok(Self { dir, open, cache })
     }
 
-    /// Opens the facts of a data directory for a short look, without changing or migrating anything; `None` if it has none.
+    /// Opens the control database for a brief inspection, without changing or migrating it. Returns `None` if there is
+    /// none.
     pub fn open_read_only(dir: &Path) -> Result<Option<Self>, StoreError> {
         let path = dir.join(CONTROL_FILE);
         if !path.exists() {
@@ -107,8 +110,8 @@ impl ControlDb {
         Ok(Some(Self { dir, open, cache }))
     }
 
-    /// Keeps the text of the first admin's key in a file that only the owner of the data directory may read, and answers
-    /// which one. Replaces an older one; blocks on the disk.
+    /// Saves the first admin's key in a file that only the data directory's owner can read, and returns its path.
+    /// Replaces an existing file. Blocks on disk I/O.
     pub fn keep_admin_key(dir: &Path, text: &str) -> Result<PathBuf, StoreError> {
         let dir = dir.canonicalize().map_err(|error| io_failure(dir, &error))?;
         let file = dir.join(ADMIN_KEY_FILE);
@@ -118,8 +121,8 @@ impl ControlDb {
         Ok(file)
     }
 
-    /// Who has changed something for a tenant, or for any, the newest first: at most `rows_max` entries, with numbers below `before`
-    /// where that is given.
+    /// Returns up to `rows_max` audit log entries, newest first. If given, `tenant` selects one tenant, and `before`
+    /// selects entries with lower numbers.
     pub async fn trail(
         &self,
         tenant: Option<TenantId>,
@@ -133,13 +136,13 @@ impl ControlDb {
         reading.await
     }
 
-    /// Forgets who has changed something before this moment.
+    /// Removes the audit log entries older than `before`.
     pub async fn forget_trail(&self, before: Timestamp) -> Result<(), StoreError> {
         let forgetting = self.run(move |open| open.write(0, None, |conn| trail::forget(conn, before)));
         forgetting.await.map(drop)
     }
 
-    /// Returns the stored states of the audit log's chains, for a copy in another store.
+    /// Returns the stored states of the audit log's chains, for copying to another store.
     pub async fn export_chains(&self) -> Result<Vec<Sealed>, StoreError> {
         self.run(|open| trail::sealed(&open.conn).map_err(read_failure))
             .await
@@ -151,9 +154,10 @@ impl ControlDb {
         reading.await
     }
 
-    /// Works on the facts on the blocking pool, one at a time.
+    /// Runs `work` on the blocking pool, with exclusive use of the connection.
     ///
-    /// What the engine holds of a file after a failed write cannot be trusted, and a daemon outlives a disk that was full.
+    /// After a failed write the connection is reopened first, because `SQLite`'s cached state cannot be trusted and a
+    /// daemon must recover from a full disk.
     async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Open) -> Result<T, StoreError> + Send + 'static,
@@ -168,7 +172,8 @@ impl ControlDb {
             if open.health.check().is_err()
                 && let Ok(anew) = Open::at(&dir, &open.cache)
             {
-                // The older connection is closed behind the newer one: the last to go would copy the log.
+                // Close the old connection only after opening the new one, because closing the last connection would
+                // checkpoint the log.
                 *open = anew;
             }
             work(&mut open)
@@ -249,7 +254,8 @@ impl ControlStore for ControlDb {
 
     fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>> {
         Box::pin(async move {
-            // Restores a deleted file. The walk then uses its own connection, so that it delays no key lookup.
+            // Restore the file if it was deleted. Verification then uses its own connection, so that it delays no key
+            // lookup.
             self.run(|_| Ok(())).await?;
             let dir = self.dir.clone();
             let verified = tokio::task::spawn_blocking(move || verify_trail(&dir)).await;
@@ -260,7 +266,7 @@ impl ControlStore for ControlDb {
 }
 
 impl Open {
-    /// Opens the file of a directory that is there, and makes the tables that are missing.
+    /// Opens the existing control database in `dir`, and creates any missing tables.
     fn at(dir: &Path, cache: &Arc<RowCache>) -> Result<Self, StoreError> {
         let refused = |error: rusqlite::Error| open_failure(dir, &error);
         let mut conn =
@@ -286,8 +292,8 @@ impl Open {
         })
     }
 
-    /// Goes on with the file that is at the path, and first writes what this connection holds to it where there is none. A data
-    /// directory that is gone as a whole is not made anew.
+    /// Reopens the database after its file was deleted or replaced. If there is no file, first recreates it from this
+    /// connection. Fails if the whole data directory is gone.
     fn restore(&mut self, dir: &Path) -> Result<(), StoreError> {
         fs::metadata(dir).map_err(|error| io_failure(dir, &error))?;
         tracing::warn!("`{CONTROL_FILE}` was deleted or replaced; recreating it unless a replacement exists");
@@ -328,7 +334,7 @@ impl Open {
         let Some(row) = successor(row)? else {
             return Ok(false);
         };
-        // Both write the same values; without a row there is no version before.
+        // Both statements write the same values. Version 1 has no previous row to compare with.
         let sql = if row.version == 1 {
             "INSERT OR IGNORE INTO facts (space, name, version, value, hash) VALUES (?1, ?2, ?3, ?4, ?5)"
         } else {
@@ -364,7 +370,7 @@ impl Open {
         })
     }
 
-    /// Carries out one statement, which is durable then with its entry, and answers whether it has changed a row.
+    /// Durably executes one statement together with its audit entry, and returns whether it changed a row.
     fn write(
         &mut self,
         bytes: usize,
@@ -386,7 +392,7 @@ impl Open {
 
     fn failed(&self, error: &rusqlite::Error) -> StoreError {
         if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) {
-            // Another process writes for longer than this one waits. Nothing has happened yet.
+            // Another process held the write lock beyond the busy timeout. Nothing has been written.
             return StoreError::Busy { queue_max: 1 };
         }
         let failure = write_failure(error);
@@ -395,7 +401,7 @@ impl Open {
     }
 }
 
-/// Another process may be making them at the same time, in a file that an older program has left without it.
+/// Creates the missing tables. Another process may be doing so concurrently, in a file from an older version.
 fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     let tx = conn.transaction_with_behavior(TransactionBehavior::Immediate)?;
     tx.execute_batch(TABLE)?;
@@ -415,7 +421,7 @@ fn stored(row: &Row<'_>) -> rusqlite::Result<StoredRow> {
     })
 }
 
-/// Writes a key to a new file that takes the place of another one when it is whole.
+/// Writes a key to `draft`, then atomically renames it to `file`.
 fn write_key(draft: &Path, file: &Path, text: &str) -> io::Result<()> {
     directory::remove(draft)?;
     let mut out = directory::private().create_new(true).open(draft)?;

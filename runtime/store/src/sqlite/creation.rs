@@ -1,9 +1,9 @@
-//! A new database: made whole under another name before it gets its own.
+//! Atomic creation of a database, which is built under a temporary name and then renamed.
 //!
-//! The engine syncs every step by which a new file comes to its log and its tables, seven times for each of four files, and a first
-//! start waited for all of them. Here there is one sync, before the file gets its name. So a power cut leaves no database or a whole
-//! one, and at most a draft, which the next start throws away. The way rejected was to leave out the syncs in the file itself: what a
-//! power cut leaves of it then cannot be told from a damaged database.
+//! `SQLite` syncs each step of setting up a new file's log and tables: seven syncs for each of four files, all of which
+//! would delay the first start. Here there is one sync, before the rename. A power failure therefore leaves either no
+//! database or a complete one, and at most a temporary file that the next start discards. The file is not built in
+//! place without syncs, because what a power failure left would be indistinguishable from a corrupt database.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,11 +17,11 @@ use crate::sqlite::directory::{self, open_failure};
 use crate::sqlite::failure::io_failure;
 use crate::sqlite::schema;
 
-/// What the names of the files end with in which the engine looks for what a database lacks.
+/// Suffixes of a database's log files, which `SQLite` uses for recovery.
 const LOGS: [&str; 3] = ["-wal", "-shm", "-journal"];
 
-/// Makes a database in a directory where there is none, with what `set_up` puts into it. Its content is durable then, and its name
-/// once the directory was synced. No other process may make the same one meanwhile.
+/// Creates the database `file` in `dir` unless it exists, and initializes it with `set_up`. Its content is durable on
+/// return, and its name once the directory is synced. No other process may create the same database concurrently.
 pub(crate) fn create(
     dir: &Path,
     file: &str,
@@ -30,16 +30,16 @@ pub(crate) fn create(
     let path = dir.join(file);
     let draft = dir.join(format!("{file}.new"));
     let failed = |error: io::Error| io_failure(&path, &error);
-    // A link counts as well, wherever it leads.
+    // A symbolic link counts as existing, whatever its target.
     if fs::symlink_metadata(&path).is_ok() {
         return Ok(());
     }
     directory::remove(&draft).map_err(failed)?;
     for log in LOGS {
-        // That of a database that was deleted by hand would be taken for that of the new one.
+        // A log left by a manually deleted database would be applied to the new one.
         directory::remove(&dir.join(format!("{file}{log}"))).map_err(failed)?;
     }
-    // `SQLite` would make it readable for all; the files beside it inherit its mode.
+    // `SQLite` would create the file world-readable. Its companion files inherit its mode.
     let made = directory::private().create_new(true).open(&draft);
     made.map_err(failed)?;
     fill(&draft, set_up).map_err(|error| open_failure(dir, &error))?;
@@ -47,7 +47,7 @@ pub(crate) fn create(
     synced.and_then(|()| fs::rename(&draft, &path)).map_err(failed)
 }
 
-/// Copies all that a connection holds into a new database.
+/// Copies a connection's whole database into a new one.
 pub(crate) fn copy(from: &Connection, to: &mut Connection) -> rusqlite::Result<()> {
     match Backup::new(from, to)?.step(-1)? {
         StepResult::Done => Ok(()),
@@ -58,7 +58,7 @@ pub(crate) fn copy(from: &Connection, to: &mut Connection) -> rusqlite::Result<(
     }
 }
 
-/// Writes what a new database holds, all of it into this file and nothing durably.
+/// Initializes the database at `draft`, without syncing or using a log file.
 fn fill(draft: &Path, set_up: impl FnOnce(&mut Connection) -> rusqlite::Result<()>) -> rusqlite::Result<()> {
     let mut conn = Connection::open_with_flags(draft, schema::writer_flags())?;
     conn.pragma_update(None, "synchronous", "OFF")?;

@@ -1,10 +1,10 @@
-//! The data directory: made for its owner alone, and held by one process at a time.
+//! Creation and locking of the data directory, which is private to its owner and locked by one process at a time.
 //!
-//! The lock belongs to an open file and not to the file's existence, so a killed process leaves nothing to clean up.
-//! Who holds it stands in the file, for the error message of the one who comes second.
+//! The lock is tied to an open file, not to the file's existence, so a killed process leaves nothing to clean up. The
+//! file names the holder, for the error message of a second process.
 //!
-//! `SQLite` writes on to a file that was deleted, and makes an empty one where there is none. So a store looks whether the journal
-//! is still [there](OpenFile), and a directory that had one gets no other.
+//! `SQLite` keeps writing to a deleted file, and creates an empty one if a file is missing. The store therefore
+//! [checks](OpenFile) that the journal still exists, and never creates a new one in a directory that once had one.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -20,38 +20,38 @@ use crate::sqlite::failure::{cannot_open, corrupt, exhausted, io_failure};
 pub(crate) const JOURNAL_FILE: &str = "journal.db";
 /// The projections; may be deleted while no process has the directory open.
 pub(crate) const VIEWS_FILE: &str = "views.db";
-/// What the node has learned.
+/// The node's knowledge: facts and receipts.
 pub(crate) const KNOWLEDGE_FILE: &str = "knowledge.db";
-/// Small facts of a daemon, such as keys.
+/// The control store: small daemon records, such as API keys.
 pub(crate) const CONTROL_FILE: &str = "control.db";
 const LOCK_FILE: &str = "lock";
 const KNOWLEDGE_LOCK_FILE: &str = "knowledge.lock";
 const CONTROL_LOCK_FILE: &str = "control.lock";
-/// Every lock of the directory.
 pub(crate) const LOCK_FILES: [&str; 3] = [LOCK_FILE, KNOWLEDGE_LOCK_FILE, CONTROL_LOCK_FILE];
 /// Exists while a restore moves files, and after one was interrupted.
 pub(crate) const RESTORE_MARKER: &str = "restoring";
-/// Most bytes that are read of what a holder says of itself.
+/// Maximum number of bytes read from a lock file to identify its holder.
 const HOLDER_BYTES_MAX: u64 = 200;
 
-/// How often, and at what interval, the journal's lock is tried again. A killed process holds it until the kernel has cleaned up.
+/// Number of retries for the journal's lock, `LOCK_PAUSE` apart. A killed process holds the lock until the kernel has
+/// cleaned up.
 const LOCK_RETRIES: u32 = 50;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// The file that marks the directory of a cluster's node, which needs no journal.
+/// The file that marks the directory of a cluster node, which needs no journal.
 pub(crate) const NODE_MARKER: &str = "cluster";
 
-/// A data directory that this process owns until the value is dropped.
+/// A lock on a data directory, released on drop.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    /// The directory, without links and relative parts.
+    /// The canonical path of the directory.
     pub(crate) path: PathBuf,
     lock: File,
 }
 
 impl Claim {
-    /// Writes into the lock who holds it. From then on the directory is one that has had a journal, so this comes when there is
-    /// one.
+    /// Writes this process's identity to the lock file. A non-empty lock file also records that its database has
+    /// existed, so call this only after creating the database.
     pub(crate) fn sign(&mut self) -> Result<(), StoreError> {
         write_holder(&mut self.lock).map_err(|error| io_failure(&self.path, &error))
     }
@@ -59,13 +59,13 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // Closing the file is not enough: a program that is being started elsewhere in this process holds a copy of it until
-        // its own code runs. What cannot be given back goes with the process.
+        // Closing the file is not enough: a child process being spawned holds a copy of the descriptor until it execs.
+        // If unlocking fails, the lock is released when the process exits.
         let _ = self.lock.unlock();
     }
 }
 
-/// Every lock of a data directory, held until the value is dropped.
+/// All locks of a data directory, released on drop.
 pub(crate) struct AllLocks {
     journal: Claim,
     _knowledge: Claim,
@@ -73,7 +73,7 @@ pub(crate) struct AllLocks {
 }
 
 impl AllLocks {
-    /// Takes them, whatever state the directory is in.
+    /// Acquires all locks, regardless of the directory's state.
     pub(crate) fn take(dir: &Path) -> Result<Self, StoreError> {
         let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
         let claim = |lock: File| Claim {
@@ -91,7 +91,7 @@ impl AllLocks {
         })
     }
 
-    /// Records durably which databases the directory has now, so that only their loss is reported later.
+    /// Durably records in the lock files which databases exist now, so that only these can later be reported as lost.
     pub(crate) fn sign_for_contents(&mut self) -> Result<(), StoreError> {
         for (claim, file) in [
             (&mut self.journal, JOURNAL_FILE),
@@ -109,21 +109,22 @@ impl AllLocks {
     }
 }
 
-/// Makes the directory if needed and takes its lock.
+/// Creates the directory if needed and acquires the journal's lock.
 pub(crate) fn claim(dir: &Path) -> Result<Claim, StoreError> {
     create(dir)?;
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
     let lock = take_journal_lock(&path)?;
     check_journal(&path)?;
     if let Some(parent) = path.parent() {
-        // The entry of the new directory must last as well; a parent that may not be opened is not ours to sync.
+        // Make the new directory's entry durable too. Ignore errors, because the parent may belong to someone else and
+        // be unreadable.
         let _ = sync(parent);
     }
     Ok(Claim { path, lock })
 }
 
-/// Makes the directory if needed and takes the lock of its knowledge. That is a lock of its own: a command may add to
-/// what is known while no process has the journal open, and a node holds both.
+/// Creates the directory if needed and acquires the knowledge database's lock. This lock is separate, so that a command
+/// can add knowledge without opening the journal. A node holds both.
 pub(crate) fn claim_knowledge(dir: &Path) -> Result<Claim, StoreError> {
     create(dir)?;
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
@@ -133,8 +134,9 @@ pub(crate) fn claim_knowledge(dir: &Path) -> Result<Claim, StoreError> {
     Ok(Claim { path, lock })
 }
 
-/// Makes the directory if needed, and has `make` see to the file for the small facts of a daemon. Commands write there beside the
-/// daemon, so its lock is held for no longer than that. From then on the directory is one that has had that file.
+/// Creates the directory if needed, and runs `make` under the control lock to create the control database. The lock is
+/// released afterwards, because commands write to that database alongside the daemon. Also records that the database
+/// has existed.
 pub(crate) fn share(
     dir: &Path,
     make: impl FnOnce(&Path) -> Result<(), StoreError>,
@@ -148,19 +150,19 @@ pub(crate) fn share(
     make(&claim.path)?;
     sync(&claim.path)?;
     if !is_signed(&claim.path, CONTROL_LOCK_FILE) {
-        // A full disk keeps no reader out; the next process signs.
+        // A full disk must not block readers. The next process will try again.
         let _ = claim.sign();
     }
     Ok(claim.path.clone())
 }
 
-/// Whether a process has written into this lock.
+/// Whether a process has written to this lock file, which shows that its database has existed.
 fn is_signed(dir: &Path, lock: &str) -> bool {
     fs::metadata(dir.join(lock)).is_ok_and(|lock| lock.len() > 0)
 }
 
-/// Refuses where the small facts of a daemon are gone. With an empty file in their place, held work would go on, and jobs under a
-/// legal hold would be removed.
+/// Fails if the control database has been lost. Starting with an empty one would resume held work and remove jobs under
+/// a legal hold.
 pub(crate) fn check_control(dir: &Path) -> Result<(), StoreError> {
     if is_signed(dir, CONTROL_LOCK_FILE) && is_missing(&fs::metadata(dir.join(CONTROL_FILE))) {
         let detail = format!(
@@ -172,7 +174,7 @@ pub(crate) fn check_control(dir: &Path) -> Result<(), StoreError> {
     check_not_emptied(dir, CONTROL_LOCK_FILE, CONTROL_FILE)
 }
 
-/// Refuses a database that was truncated to nothing, which `SQLite` would take for a new one.
+/// Fails if a database was truncated to zero bytes, which `SQLite` would treat as a new one.
 fn check_not_emptied(dir: &Path, lock: &str, file: &str) -> Result<(), StoreError> {
     let is_empty = fs::metadata(dir.join(file)).is_ok_and(|about| about.is_file() && about.len() == 0);
     if is_empty && is_signed(dir, lock) {
@@ -182,7 +184,7 @@ fn check_not_emptied(dir: &Path, lock: &str, file: &str) -> Result<(), StoreErro
     Ok(())
 }
 
-/// Refuses a directory that a restore has left with only some of its files.
+/// Fails if a restore is running or was interrupted, so that the directory may have only some of its files.
 fn check_restored(dir: &Path) -> Result<(), StoreError> {
     if dir.join(RESTORE_MARKER).exists() {
         let detail =
@@ -194,12 +196,12 @@ fn check_restored(dir: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Finds a directory with a journal in it and touches nothing.
+/// Returns the canonical path of `dir` if it contains a journal. Modifies nothing.
 pub(crate) fn find(dir: &Path) -> Result<PathBuf, StoreError> {
     let missing = || StoreError::NoData {
         path: dir.display().to_string(),
     };
-    // A directory that may not be entered is there; saying that it is not would send its reader looking elsewhere.
+    // Do not report an inaccessible directory as missing, which would mislead the user.
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => missing(),
         _ => io_failure(dir, &error),
@@ -214,7 +216,7 @@ pub(crate) fn find(dir: &Path) -> Result<PathBuf, StoreError> {
     }
 }
 
-/// Refuses where the journal is gone that processes have had here.
+/// Fails if the directory once had a journal that is now missing or empty.
 pub(crate) fn check_journal(dir: &Path) -> Result<(), StoreError> {
     check_restored(dir)?;
     if dir.join(NODE_MARKER).is_file() {
@@ -227,7 +229,7 @@ pub(crate) fn check_journal(dir: &Path) -> Result<(), StoreError> {
     check_not_emptied(dir, LOCK_FILE, JOURNAL_FILE)
 }
 
-/// What a failure to open the data directory's files means. Where its journal is gone, that counts above all else.
+/// Converts a failure to open a database into a store error. A lost journal takes precedence over other causes.
 pub(crate) fn open_failure(dir: &Path, error: &rusqlite::Error) -> StoreError {
     if let Err(gone) = check_journal(dir) {
         return gone;
@@ -245,7 +247,6 @@ pub(crate) fn open_failure(dir: &Path, error: &rusqlite::Error) -> StoreError {
     }
 }
 
-/// The error where a journal is not where it was.
 fn gone(journal: &Path) -> StoreError {
     StoreError::JournalGone {
         path: journal.display().to_string(),
@@ -262,7 +263,7 @@ fn is_missing(looked: &io::Result<fs::Metadata>) -> bool {
         .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-/// A database that this process has open, known from any other file that may come to its path.
+/// The path and inode of an open file, for detecting that it was deleted or replaced.
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     path: PathBuf,
@@ -270,12 +271,12 @@ pub(crate) struct OpenFile {
 }
 
 impl OpenFile {
-    /// That of a directory, which has just been opened.
+    /// Captures the identity of `file` in `dir`. Call this right after opening the file.
     pub(crate) fn of(dir: &Path, file: &str) -> Result<Self, StoreError> {
         Self::at(dir.join(file))
     }
 
-    /// The one that is at a path now.
+    /// Captures the identity of the file currently at `path`.
     pub(crate) fn at(path: PathBuf) -> Result<Self, StoreError> {
         let about = fs::metadata(&path).map_err(|error| io_failure(directory_of(&path), &error))?;
         Ok(Self {
@@ -284,7 +285,7 @@ impl OpenFile {
         })
     }
 
-    /// Whether it is not at its path any more. A path that cannot be looked at says nothing of that.
+    /// Whether the file was deleted or replaced. Returns `false` if the path cannot be inspected.
     pub(crate) fn is_gone(&self) -> bool {
         let looked = fs::metadata(&self.path);
         let is_other = looked
@@ -293,17 +294,16 @@ impl OpenFile {
         is_other || is_missing(&looked)
     }
 
-    /// Whether another file is at its path.
+    /// Whether a different file is now at the path.
     pub(crate) fn is_replaced(&self) -> bool {
         fs::metadata(&self.path).is_ok_and(|about| identity(&about) != self.identity)
     }
 
-    /// The directory in which it was opened.
     pub(crate) fn directory(&self) -> &Path {
         directory_of(&self.path)
     }
 
-    /// Refuses where this journal is gone.
+    /// Fails with [`StoreError::JournalGone`] if the file was deleted or replaced.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         if self.is_gone() {
             return Err(gone(&self.path));
@@ -312,34 +312,34 @@ impl OpenFile {
     }
 }
 
-/// The device of a file and its number there.
+/// Returns a file's device and inode numbers.
 #[cfg(unix)]
 fn identity(about: &fs::Metadata) -> [u64; 2] {
     use std::os::unix::fs::MetadataExt as _;
     [about.dev(), about.ino()]
 }
 
-/// Elsewhere an open file cannot be deleted.
+/// On other platforms an open file cannot be deleted.
 #[cfg(not(unix))]
 const fn identity(_: &fs::Metadata) -> [u64; 2] {
     [0; 2]
 }
 
-/// Makes the names in a directory durable.
+/// Makes the entries of a directory durable.
 pub(crate) fn sync(dir: &Path) -> Result<(), StoreError> {
     File::open(dir)
         .and_then(|handle| handle.sync_all())
         .map_err(|error| io_failure(dir, &error))
 }
 
-/// Makes a directory that only its owner may enter, and those above it.
+/// Creates a directory and its missing parents, accessible only to the owner.
 pub(crate) fn create(dir: &Path) -> Result<(), StoreError> {
     let mut builder = private_folders();
     builder.recursive(true);
     builder.create(dir).map_err(|error| io_failure(dir, &error))
 }
 
-/// Makes folders that only their owner may enter.
+/// Returns a builder for directories that only the owner can access.
 pub(crate) fn private_folders() -> fs::DirBuilder {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
@@ -347,7 +347,7 @@ pub(crate) fn private_folders() -> fs::DirBuilder {
     builder
 }
 
-/// Options for a file that only its owner may read.
+/// Returns open options for a file that only the owner can access.
 pub(crate) fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true);
@@ -356,14 +356,14 @@ pub(crate) fn private() -> OpenOptions {
     options
 }
 
-/// Writes a file that only its owner may read, and answers when its content is durable. Its name is not yet.
+/// Writes and syncs a file that only the owner can access. Its directory entry is not synced.
 pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = private().create(true).truncate(true).open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
-/// Removes a file, if it is there.
+/// Removes a file if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -420,9 +420,9 @@ fn write_holder(file: &mut File) -> io::Result<()> {
 
 fn read_holder(file: &mut File) -> String {
     let mut bytes = Vec::new();
-    // The holder may not have written its name yet; the lock counts, not the text.
+    // The holder may not have written its name yet, which does not affect the lock.
     let _ = file.take(HOLDER_BYTES_MAX).read_to_end(&mut bytes);
-    // The bound may cut a letter in two.
+    // The size limit may split a character.
     let holder: String = String::from_utf8_lossy(&bytes)
         .trim()
         .chars()

@@ -1,4 +1,4 @@
-//! Journals in their stored form, for a move to another engine.
+//! Export of journals in their stored form, for migration to another engine.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -16,26 +16,24 @@ use super::sweep::Reading;
 use super::{frames, leases, removed};
 use crate::journal::{JournalHead, RawFrame};
 
-/// Bytes of frames and blobs after which a page ends.
+/// A page ends once its frames and blobs reach this size.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// A page of a journal.
+/// One page of an exported journal.
 #[derive(Debug)]
 pub struct Exported {
-    /// The end of the whole journal.
+    /// The head of the whole journal.
     pub head: JournalHead,
-    /// Consecutive frames, checked against the chain; none after the end.
+    /// Consecutive frames, verified against the hash chain. Empty past the end of the journal.
     pub frames: Vec<ExportedFrame>,
 }
 
 /// A frame with the blobs that it needs.
 #[derive(Debug)]
 pub struct ExportedFrame {
-    /// The frame as it is stored.
     pub raw: RawFrame,
-    /// Its events.
     pub events: Vec<JobEvent>,
-    /// The blobs that it references, including the files of a bundle.
+    /// The blobs that the frame references, including the files of a bundle.
     pub blobs: Vec<Blob>,
 }
 
@@ -67,7 +65,7 @@ fn page(reader: &Reader, job_id: JobId, from_seq: u64) -> Result<Exported, Store
         for digest in reading.named_by(&frame.events, &tx)? {
             match reader.blob(digest) {
                 Ok(blob) => blobs.push(blob),
-                // The copy has the same flaw as the original, and an audit reports it in both.
+                // The copy lacks the same blob as the original, and an audit reports it in both.
                 Err(StoreError::NoBlob { .. }) => {}
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,4 @@
-//! What an error of the engine below means for the port, and the flag that stops the store after a failed write.
+//! Conversion of `SQLite` and I/O errors into store errors, and the flag that stops the store after a failed write.
 
 use std::fs::File;
 use std::io;
@@ -9,17 +9,17 @@ use anthill_contracts::fault::is_out_of_descriptors;
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::ErrorCode;
 
-/// The store's health: well, or stopped for good by the first failed write.
+/// The store's health. The first failed write stops the store until it is reopened.
 ///
-/// After a failed sync the operating system may have dropped the pages and report success from then on, so nothing
-/// that is written later can be trusted before the store was opened anew and has read the journal back.
+/// After a failed sync the operating system may drop the dirty pages and report success from then on. Later writes
+/// cannot be trusted until the store has been reopened and has read the journal back.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     first_failure: OnceLock<StoreError>,
 }
 
 impl Health {
-    /// Stops the store. Only the first failure is kept, because the later ones follow from it.
+    /// Stops the store. Only the first failure is retained, because later ones are its consequences.
     pub(crate) fn stop(&self, failure: StoreError) {
         let detail = failure.to_string();
         let code = failure.code();
@@ -33,7 +33,7 @@ impl Health {
         }
     }
 
-    /// Refuses where the store has stopped.
+    /// Fails if the store has stopped.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         match self.first_failure.get() {
             Some(failure) => Err(after(failure)),
@@ -41,19 +41,19 @@ impl Health {
         }
     }
 
-    /// How the store ended: well, or by its first failure, which tells more than that it had stopped.
+    /// Like [`Self::check`], but returns the original failure instead of a generic `Stopped` error.
     pub(crate) fn verdict(&self) -> Result<(), StoreError> {
         self.first_failure.get().cloned().map_or(Ok(()), Err)
     }
 
-    /// What waiting callers hear when the writer is gone.
+    /// Returns the error for waiting callers once the writer has exited.
     pub(crate) fn gone(&self) -> StoreError {
         let closed = || stopped("the store is closed".to_owned());
         self.first_failure.get().map_or_else(closed, after)
     }
 }
 
-/// What callers hear after a failure.
+/// Returns the error for calls made after `failure` has stopped the store.
 fn after(failure: &StoreError) -> StoreError {
     match failure {
         StoreError::Stopped { .. } | StoreError::JournalGone { .. } => failure.clone(),
@@ -61,12 +61,12 @@ fn after(failure: &StoreError) -> StoreError {
     }
 }
 
-/// The error of a store that takes no more writes.
+/// Builds the error of a store that accepts no more writes.
 pub(crate) const fn stopped(detail: String) -> StoreError {
     StoreError::Stopped { detail }
 }
 
-/// What a failed write means: the disk is full, the file is damaged, or simply unknown.
+/// Classifies a failed write as a full disk, corruption or an unknown failure.
 pub(crate) fn write_failure(error: &rusqlite::Error) -> StoreError {
     match error.sqlite_error_code() {
         Some(ErrorCode::DiskFull) => StoreError::DiskFull {
@@ -79,8 +79,8 @@ pub(crate) fn write_failure(error: &rusqlite::Error) -> StoreError {
     }
 }
 
-/// What a failed read means. What cannot be read is as good as damaged, but for files that this process may not open
-/// just now: a large sort makes one.
+/// Classifies a failed read. It counts as corruption unless the process is out of file descriptors: a large sort needs
+/// a temporary file.
 #[expect(clippy::needless_pass_by_value, reason = "it stands in `map_err`")]
 pub(crate) fn read_failure(error: rusqlite::Error) -> StoreError {
     let anywhere = Path::new("/");
@@ -90,20 +90,19 @@ pub(crate) fn read_failure(error: rusqlite::Error) -> StoreError {
     }
 }
 
-/// Whether this process may open no more files. `SQLite` does not pass on why it could not open one; who tries the same
-/// hears it from the system.
+/// Whether this process is out of file descriptors. `SQLite` does not report why it could not open a file, so this
+/// probes by opening `path`.
 pub(crate) fn cannot_open(path: &Path) -> bool {
     File::open(path).is_err_and(|error| is_out_of_descriptors(&error))
 }
 
-/// The error where this process may open no more files.
 pub(crate) fn exhausted(path: &Path) -> StoreError {
     StoreError::DescriptorsExhausted {
         path: path.display().to_string(),
     }
 }
 
-/// What an error of the operating system under the data directory means.
+/// Classifies an I/O error in the data directory.
 pub(crate) fn io_failure(path: &Path, error: &io::Error) -> StoreError {
     if is_out_of_descriptors(error) {
         return exhausted(path);
@@ -121,7 +120,6 @@ pub(crate) fn io_failure(path: &Path, error: &io::Error) -> StoreError {
     }
 }
 
-/// The error of a damaged file.
 pub(crate) fn corrupt(error: &rusqlite::Error) -> StoreError {
     StoreError::Corrupt {
         detail: error.to_string(),

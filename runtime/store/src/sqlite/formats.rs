@@ -1,10 +1,10 @@
-//! Refusal of databases that a newer version wrote, before anything writes to them.
+//! Database format versions. A database that a newer version wrote is rejected before anything writes to it.
 
 use anthill_contracts::ports::store::StoreError;
 
 use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, KNOWLEDGE_FILE, VIEWS_FILE};
 
-/// A database of the data directory, and the newest format of it that this version reads.
+/// A database of the data directory, and its newest format that this version supports.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Format {
     pub(crate) file: &'static str,
@@ -21,7 +21,7 @@ impl Format {
         Self { file, known }
     }
 
-    /// Fails if the format that was found is newer.
+    /// Fails if the format `found` is newer than the supported one.
     pub(crate) fn check(self, found: u32) -> Result<(), StoreError> {
         let Self { file, known } = self;
         if found <= known {

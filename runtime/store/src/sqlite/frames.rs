@@ -1,4 +1,4 @@
-//! Reading frames back, each checked against the one before it.
+//! Reads journal frames, verifying each against its predecessor.
 
 use std::ops::ControlFlow;
 
@@ -12,9 +12,10 @@ use crate::journal::{Flaw, FrameHeader, GENESIS, Link, RawFrame, WalkError};
 use crate::sqlite::failure::read_failure;
 use crate::sqlite::leases::LeaseRow;
 
-/// Walks the frames of a job from number `from` to the head that the lease row names, until `visit` has had enough.
+/// Visits a job's frames from sequence number `from` to the head in its lease row, or until `visit` breaks.
 ///
-/// Both must come from one read transaction, because the head moves. A frame that is missing at the end is a flaw.
+/// The lease and the frames must be read in one transaction, because the head moves. A missing frame at the end is
+/// reported as corruption.
 pub(crate) fn walk(
     conn: &Connection,
     lease: &LeaseRow,
@@ -24,7 +25,7 @@ pub(crate) fn walk(
     walk_raw(conn, lease, from, |frame, _| visit(frame))
 }
 
-/// Like [`walk`], and also passes the stored form of each frame.
+/// Like [`walk`], but also passes the stored form of each frame.
 pub(crate) fn walk_raw(
     conn: &Connection,
     lease: &LeaseRow,
@@ -57,7 +58,7 @@ pub(crate) fn walk_raw(
     Ok(())
 }
 
-/// Fails if a frame of a newer version comes before any damage in the journal of a job.
+/// Fails if the job's journal has a frame written by a newer version, unless corruption precedes that frame.
 pub(crate) fn check_not_newer(conn: &Connection, lease: &LeaseRow) -> Result<(), StoreError> {
     match walk(conn, lease, 1, |_| Ok(ControlFlow::Continue(()))) {
         Err(WalkError::Store(error @ StoreError::TooNew { .. })) => Err(error),
@@ -65,7 +66,7 @@ pub(crate) fn check_not_newer(conn: &Connection, lease: &LeaseRow) -> Result<(),
     }
 }
 
-/// Number of the last frame in the table, whatever the lease row says.
+/// Returns the sequence number of the job's last frame in the table, regardless of the head in the lease row.
 pub(crate) fn last_stored(conn: &Connection, lease: &LeaseRow) -> Result<u64, StoreError> {
     let sql = "SELECT max(id) FROM frames WHERE id BETWEEN ?1 AND ?2";
     let keys = [lease.frame_key(0), lease.frame_key(u64::from(u32::MAX))];

@@ -1,6 +1,7 @@
-//! Checks a data directory for damage without changing it, also while a process writes to it.
+//! Read-only integrity checks of a data directory, which can run while a process writes to it.
 //!
-//! Rows of `control.db` and `knowledge.db` that fail their own checksums do not count: their readers skip and report them one by one.
+//! Rows of `control.db` and `knowledge.db` that fail their own checksums do not count as damage, because their readers
+//! skip and report them individually.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +20,7 @@ use crate::sqlite::{audit, schema};
 /// The databases that cannot be rebuilt.
 pub(crate) const DATABASES: [&str; 3] = [JOURNAL_FILE, KNOWLEDGE_FILE, CONTROL_FILE];
 
-/// The two parts of a check.
+/// A stage of an integrity check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckStage {
     /// The pages and indexes of every database.
@@ -31,7 +32,7 @@ pub enum CheckStage {
 /// The first damage that a check found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
-    /// The kind of damage. It names no job and no path, so any caller may read it.
+    /// The kind of damage. It contains no job ID or path, so it can be shown to any caller.
     pub summary: String,
     /// The exact location, for the operator.
     pub detail: String,
@@ -44,7 +45,7 @@ impl From<Damage> for StoreError {
     }
 }
 
-/// Runs checks, until it is cancelled from another thread.
+/// Runs integrity checks, and can be cancelled from another thread.
 #[derive(Default)]
 pub(crate) struct Checker {
     is_cancelled: AtomicBool,
@@ -52,7 +53,7 @@ pub(crate) struct Checker {
 }
 
 impl Checker {
-    /// Ends the running check and all later ones with an error.
+    /// Makes the running check and all later ones fail.
     pub(crate) fn cancel(&self) {
         self.is_cancelled.store(true, Ordering::SeqCst);
         if let Some(running) = &*self.running.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -69,7 +70,7 @@ impl Checker {
             }
             CheckStage::Contents => self.contents(dir),
         };
-        // Either condition makes reads fail on an undamaged store.
+        // Cancellation and a lack of file descriptors both make reads fail on an intact store.
         self.check_wanted()?;
         if cannot_open(dir) {
             return Err(exhausted(dir));
@@ -127,13 +128,14 @@ impl Checker {
         self.read_blobs(&reader).map(|()| None)
     }
 
-    /// Whether a job's flaw is found again. A read may have failed only briefly, as for lack of file descriptors.
+    /// Whether a second audit of the job also fails. The first may have hit a transient error, such as a lack of file
+    /// descriptors.
     pub(crate) fn persists(&self, reader: &Reader, flaw: &AuditFlaw) -> bool {
         let again = audit::verify(reader, Some(flaw.job_id), &|| self.check_wanted().is_ok());
         !again.is_ok_and(|report| report.flaws.is_empty())
     }
 
-    /// Reads every blob. The audit reads only those that events name, which leaves out the files of bundles.
+    /// Reads every blob. The audit covers only blobs that events reference, which excludes the files of bundles.
     fn read_blobs(&self, reader: &Reader) -> Result<(), StoreError> {
         let mut after = 0;
         loop {
@@ -173,7 +175,7 @@ fn blobs_after(conn: &Connection, after: i64) -> rusqlite::Result<Vec<(i64, Dige
     rows.collect()
 }
 
-/// Runs both stages, and fails with the first damage. Blocks on the disk.
+/// Runs both stages, and fails with the first damage found. Blocks on disk I/O.
 pub fn check_integrity(dir: &Path) -> Result<(), StoreError> {
     schema::check_formats(dir)?;
     let checker = Checker::default();

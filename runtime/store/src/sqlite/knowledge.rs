@@ -1,11 +1,12 @@
-//! What a node has learned, in a `SQLite` file of its own beside the journal.
+//! The knowledge store, in its own `SQLite` file next to the journal.
 //!
-//! Facts are rows that replace each other, receipts are kept for a set time; neither belongs to a job, so neither belongs
-//! into the journal, whose frames last as long as their jobs. One thread writes: it takes what is queued, writes it in
-//! one transaction with one sync, and answers then. Batches are queued at the call, so they become durable in the order
-//! of calls. After the first failed write nothing is taken in any more, as with the journal. Every row carries a hash;
-//! one that does not fit it is told as damaged, and spoils nothing else. A file that is deleted is written anew from what the
-//! writer's connection still holds.
+//! Facts are overwritten in place, and receipts are retained for a fixed time. Neither belongs to a job, so they are
+//! not in the journal, whose frames live as long as their jobs.
+//!
+//! One thread writes all queued batches in one transaction with one sync, and then replies. Batches are queued when
+//! `commit` is called, so they become durable in call order. As with the journal, the first failed write stops all
+//! further writes. Every row has a hash, and a row that does not match it is reported as corrupt without affecting the
+//! others. A deleted file is recreated from the writer's open connection.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,14 +30,14 @@ use crate::sqlite::schema;
 mod tables;
 mod writer;
 
-/// Facts and receipts of one node.
+/// The database of one node's facts and receipts.
 pub struct KnowledgeDb {
     path: PathBuf,
     reader: Arc<Mutex<Option<(Connection, OpenFile)>>>,
     owner: Option<Owner>,
 }
 
-/// What a database that may be written to has beside what every one has.
+/// The state that only a writable knowledge database has.
 struct Owner {
     writer: WriterHandle,
     health: Arc<Health>,
@@ -44,8 +45,8 @@ struct Owner {
 }
 
 impl KnowledgeDb {
-    /// Opens the knowledge of a data directory for this process alone, and makes it where there is none. Of the options
-    /// those of queue, batch, checkpoint and size count.
+    /// Opens the knowledge database with an exclusive lock, creating it if necessary. Only the queue, batch, checkpoint
+    /// and size options apply.
     pub fn open(dir: &Path, options: StoreOptions) -> Result<Self, KnowledgeError> {
         let claim = directory::claim_knowledge(dir).map_err(meaning)?;
         let conn = tables::open(&claim.path, &options).map_err(meaning)?;
@@ -68,8 +69,8 @@ impl KnowledgeDb {
         })
     }
 
-    /// Opens the knowledge of a data directory for reading, also beside a process that writes to it. Takes no lock and
-    /// makes nothing; `None` where nothing was ever learned.
+    /// Opens the knowledge database for reading, even while another process writes to it. Takes no lock and creates
+    /// nothing. Returns `None` if there is no database yet.
     pub fn open_read_only(dir: &Path) -> Result<Option<Self>, KnowledgeError> {
         let path = dir.join(KNOWLEDGE_FILE);
         match std::fs::metadata(&path) {
@@ -88,18 +89,18 @@ impl KnowledgeDb {
         }))
     }
 
-    /// Why it takes no writes any more; nothing where it does.
+    /// Returns the error that stopped the database from accepting writes, if any.
     pub fn failure(&self) -> Option<KnowledgeError> {
         self.owner.as_ref()?.health.verdict().err().map(meaning)
     }
 
-    /// Bytes that its database uses, which [`StoreOptions::database_bytes_max`] bounds.
+    /// Returns the bytes that the database uses, which [`StoreOptions::database_bytes_max`] limits.
     pub async fn database_bytes(&self) -> Result<u64, KnowledgeError> {
         let counting = self.read(|conn| schema::database_bytes(conn).map_err(read_failure));
         counting.await
     }
 
-    /// Reads on the blocking pool.
+    /// Runs a read on the blocking pool, first reopening the connection if the file was replaced.
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Connection) -> Result<T, StoreError> + Send + 'static,
@@ -125,7 +126,7 @@ impl KnowledgeDb {
 
 impl Drop for KnowledgeDb {
     fn drop(&mut self) {
-        // A caller who wants to hear of a failure calls `close`; here it has been logged.
+        // The failure has been logged. A caller that needs to handle it calls `close` itself.
         let _ = self.close();
     }
 }
@@ -187,7 +188,7 @@ impl KnowledgeStore for KnowledgeDb {
     }
 }
 
-/// A connection that reads the file which is at this path now.
+/// Opens a read-only connection to the file currently at `path`.
 fn open_reader(path: &Path) -> Result<(Connection, OpenFile), StoreError> {
     let file = OpenFile::at(path.to_owned())?;
     let conn = tables::open_to_read(path)?.ok_or_else(|| StoreError::NoData {
@@ -196,7 +197,6 @@ fn open_reader(path: &Path) -> Result<(Connection, OpenFile), StoreError> {
     Ok((conn, file))
 }
 
-/// What a failure of the engine means to the knowledge.
 fn meaning(error: StoreError) -> KnowledgeError {
     let detail = error.to_string();
     match error {

@@ -1,7 +1,7 @@
-//! The lease row of a job: its fence and the head of its chain, sealed by a hash.
+//! A job's lease row: its epoch and the head of its hash chain, sealed by a hash.
 //!
-//! The head is the witness against a cut tail: frames that were acknowledged and are gone show against it. The seal is
-//! the witness for the row itself, because a flipped bit in an epoch would let a fenced writer back in.
+//! The head reveals a truncated journal, from which acknowledged frames are missing. The seal protects the row itself,
+//! because a flipped bit in the epoch could let a fenced writer back in.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId};
@@ -18,18 +18,16 @@ const SEAL_CONTEXT: &str = "anthill 2026 lease row v1";
 /// One row of `leases`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LeaseRow {
-    /// The job's number in this file.
+    /// The job's number within this database.
     pub(crate) job_no: i64,
-    /// The job.
     pub(crate) job_id: JobId,
     /// The node that took the last lease.
     pub(crate) holder: NodeId,
-    /// Where the journal stands.
     pub(crate) head: JournalHead,
 }
 
 impl LeaseRow {
-    /// The key of a frame of this job.
+    /// Returns the primary key of this job's frame `seq`.
     pub(crate) fn frame_key(&self, seq: u64) -> i64 {
         let seq = i64::try_from(seq).expect("frames are numbered up to 32 bits");
         assert!(seq >> SEQ_BITS == 0, "a frame's number fits its part of the key");
@@ -50,7 +48,7 @@ impl LeaseRow {
     }
 }
 
-/// The row of a job, if it has one.
+/// Loads a job's row, if it has one, and verifies its seal.
 pub(crate) fn load(conn: &Connection, job_id: JobId) -> Result<Option<LeaseRow>, StoreError> {
     let sql = "SELECT job_no, job_id, holder, epoch, last_seq, head, seal FROM leases WHERE job_id = ?1";
     let row = conn
@@ -61,15 +59,15 @@ pub(crate) fn load(conn: &Connection, job_id: JobId) -> Result<Option<LeaseRow>,
     row.map_err(read_failure)?.map(check).transpose()
 }
 
-/// A row, or the job whose row is damaged.
+/// A row, or the job ID and error of a corrupt one.
 pub(crate) type ListedLease = Result<LeaseRow, (JobId, StoreError)>;
 
-/// Every row, in the order in which the jobs became known.
+/// Loads all rows, in order of creation.
 pub(crate) fn load_all(conn: &Connection) -> Result<Vec<ListedLease>, StoreError> {
     load_page(conn, i64::MIN, i64::MAX).map(|(leases, _)| leases)
 }
 
-/// Returns up to `rows_max` rows after a job's number, and the number of the last.
+/// Returns up to `rows_max` rows with job numbers above `after`, and the last of those numbers.
 pub(crate) fn load_page(
     conn: &Connection,
     mut after: i64,
@@ -90,7 +88,7 @@ pub(crate) fn load_page(
     Ok((leases, after))
 }
 
-/// The jobs whose last frame was appended at this moment or later.
+/// Returns the jobs whose last frame was appended at `since` or later.
 pub(crate) fn grown_since(conn: &Connection, since: Timestamp) -> rusqlite::Result<Vec<JobId>> {
     let sql = format!(
         "SELECT job_id FROM leases JOIN frames ON id = (job_no << {SEQ_BITS} | last_seq) WHERE at >= ?1"
@@ -100,14 +98,14 @@ pub(crate) fn grown_since(conn: &Connection, since: Timestamp) -> rusqlite::Resu
     rows.collect()
 }
 
-/// Writes the row of a new job and answers its number.
+/// Inserts and returns the row of a new job, with the next free job number.
 pub(crate) fn insert(
     conn: &Connection,
     job_id: JobId,
     holder: NodeId,
     head: JournalHead,
 ) -> rusqlite::Result<LeaseRow> {
-    // The frames of a removed job keep their numbers until they have gone.
+    // Do not reuse the number of a removed job until its frames have been swept.
     let sql = "SELECT max(coalesce((SELECT max(job_no) FROM leases), 0),
                           coalesce((SELECT max(job_no) FROM removed), 0)) + 1";
     let job_no: i64 = conn.prepare_cached(sql)?.query_row([], |row| row.get(0))?;
@@ -131,14 +129,14 @@ pub(crate) fn insert(
     Ok(lease)
 }
 
-/// About how many bytes a job takes.
+/// Returns the approximate size of a job, in bytes.
 pub(crate) fn bytes(conn: &Connection, job_no: i64) -> rusqlite::Result<u64> {
     let sql = "SELECT bytes FROM leases WHERE job_no = ?1";
     conn.prepare_cached(sql)?.query_row([job_no], |row| row.get(0))
 }
 
-/// Moves the row on from what it held before, and adds the bytes that the job takes since then. `false` means that it held
-/// something else: the fence of last resort, inside the transaction that writes the frames.
+/// Updates the row if its epoch and last sequence number still equal `before`, and adds `bytes` to the job's size.
+/// Returns `false` otherwise. This is the fence of last resort, inside the transaction that writes the frames.
 pub(crate) fn update(
     conn: &Connection,
     lease: &LeaseRow,
@@ -162,7 +160,7 @@ pub(crate) fn update(
     Ok(changed == 1)
 }
 
-/// Removes the row of a job, and with it the job for every reader. Its frames are left to the sweep.
+/// Removes a job's row, which hides the job from all readers. Its frames are left for the sweep.
 pub(crate) fn remove(conn: &Connection, job_no: i64) -> rusqlite::Result<()> {
     for sql in [
         "DELETE FROM leases WHERE job_no = ?1",

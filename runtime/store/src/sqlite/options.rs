@@ -1,26 +1,25 @@
-//! The bounds of the engine. Every queue and every size has one.
+//! The limits of the `SQLite` engine. Every queue and every size has one.
 
 use std::time::Duration;
 
-/// How much the engine takes on at once, and when it tidies up.
+/// Limits and timing options for the `SQLite` engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// Most appends that wait for the writer; one more is answered with `Busy`.
+    /// Maximum number of appends queued for the writer. Further ones fail with `Busy`.
     pub queue_max: usize,
-    /// Most bytes in these.
+    /// Maximum total size of the queued appends, in bytes.
     pub queue_bytes_max: usize,
-    /// Most appends in one commit.
     pub batch_max: usize,
-    /// Most bytes in one commit, unless a single append is larger.
+    /// Maximum number of bytes in one commit, unless a single append is larger.
     pub batch_bytes_max: usize,
-    /// Most reads at once.
+    /// Maximum number of concurrent reads.
     pub readers_max: usize,
-    /// Bytes in the write-ahead log after which it is copied into the database. Larger makes the pause longer and rarer.
+    /// Size of the write-ahead log that triggers a checkpoint. A larger value makes the pauses longer but rarer.
     pub checkpoint_bytes: u64,
-    /// How long the projector lets changes gather where no reader waits for them, so that it does not compete with a
-    /// burst of appends. Readers of this process never wait for it.
+    /// Time for which the projector lets changes accumulate if no reader is waiting, so that it does not compete with a
+    /// burst of appends. This delay never affects readers in this process.
     pub project_linger: Duration,
-    /// Most bytes of the journal's database; above it the disk counts as full. `None` leaves it to the disk.
+    /// Maximum size of the journal database, above which the disk counts as full. `None` sets no limit.
     pub database_bytes_max: Option<u64>,
 }
 

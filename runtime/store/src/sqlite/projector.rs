@@ -1,11 +1,12 @@
-//! The projector: takes committed frames into the tables that people read, on a thread of its own.
+//! The projector thread, which applies committed frames to the query tables.
 //!
-//! It takes new frames from the writer while it keeps up, and from the journal otherwise. It keeps one cursor per job beside the
-//! rows, in one transaction with them.
-//! So it can stop at any moment, lag, or lose its file, and only has to go on from the cursor. A read of this process
-//! waits until the rows that it needs stand in the tables, which is what lets people read what they wrote; a job that
-//! looks for earlier work waits only if another job has just finished work under that key. Where the projector cannot (its file is broken, a chain is
-//! damaged), reads fold the journal themselves.
+//! It gets new frames from the writer while it keeps up, and reads them from the journal otherwise. It stores one
+//! cursor per job, in the same transaction as the rows. It can therefore stop at any moment, lag, or lose its file, and
+//! only has to resume from the cursors.
+//!
+//! A read in this process waits until the rows that it needs are projected, which gives read-your-writes consistency. A
+//! memo lookup waits only if another job has just finished work under that key. If the projector fails because its file
+//! or a journal is corrupt, reads fold the journal themselves.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -29,42 +30,47 @@ use crate::sqlite::leases::{self, LeaseRow, ListedLease};
 use crate::sqlite::{closing, frames, schema, views};
 use crate::tail::{Appended, Tails};
 
-/// Frames after which a transaction is committed, and most frames of one job in it.
+/// Number of frames after which a transaction is committed. Also the maximum number of frames of one job in a
+/// transaction.
 const ROUND_FRAMES_MAX: u64 = 20_000;
 
-/// Frames after which the projector does not linger any more.
+/// Number of pending frames at which the projector stops lingering.
 const EAGER_FRAMES: u64 = 10_000;
 
-/// Memory of the waiting frames at which no further one is kept, so one frame may exceed it. At half of it, the projector stops lingering.
+/// Memory use of the buffered frames at which buffering stops, so one frame may exceed it. At half of this, the
+/// projector stops lingering.
 const FRESH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Tasks of all jobs whose folds are kept between rounds. A job beyond that is folded again from its first frame.
+/// Maximum total number of tasks in the folds cached between rounds. An evicted job is folded again from its first
+/// frame.
 const KEPT_TASKS_MAX: usize = 100_000;
 
-/// Jobs whose folds are kept between rounds.
+/// Maximum number of folds cached between rounds.
 const KEPT_JOBS_MAX: usize = 1_024;
 
-/// Minimum time for which a fold is kept without being used.
+/// Minimum time for which an unused fold stays cached.
 const KEPT_IDLE_MIN: Duration = Duration::from_secs(5);
 
-/// The same for each of its tasks, so that folding a large job again takes a small share of the time.
+/// Time per task for which an unused fold stays cached, so that refolding a large job takes only a small share of the
+/// time.
 const KEPT_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 
-/// The wait before a failed round is repeated.
+/// Delay before a failed round is retried.
 const RETRY_WAIT: Duration = Duration::from_secs(3);
 
 /// Maximum size of a `views.db` whose pages are checked when it is opened. A daemon checks a larger one in the background.
 const CHECKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// Whose rows a reader needs.
+/// The projected rows that a reader needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// Those of one job.
     Job(JobId),
-    /// Those of every job.
     All,
-    /// The memos under a key, of every job but the one that asks.
-    Memo { asker: JobId, key: Digest },
+    /// The memos under `key`, from every job except `asker`.
+    Memo {
+        asker: JobId,
+        key: Digest,
+    },
 }
 
 impl Wanted {
@@ -77,13 +83,12 @@ impl Wanted {
     }
 }
 
-/// What the projector has to do; shared with the writer and with readers.
+/// The projector's work queue, shared with the writer and the readers.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     state: Mutex<InboxState>,
     changed: Condvar,
     linger: Duration,
-    /// What others are told that follow all journals.
     pub(crate) growth: Growth,
     /// The newest frames of jobs that have readers.
     pub(crate) tails: Tails,
@@ -95,30 +100,30 @@ type ScrubRequest = (Scrub, oneshot::Sender<Result<(), StoreError>>);
 struct InboxState {
     pending: BTreeSet<JobId>,
     frames: u64,
-    /// New frames of the pending jobs, as far as there was room.
+    /// New frames of the pending jobs, up to the memory limit.
     fresh: HashMap<JobId, Vec<Appended>>,
     fresh_bytes: usize,
-    /// Those of the round under way.
+    /// The jobs of the current round.
     working: Vec<JobId>,
-    /// The memos that `pending` and `working` change.
+    /// The memos changed by the jobs in `pending` and in `working`, in that order.
     memos: [ChangedMemos; 2],
-    /// Jobs that a round has given up on; their readers fold for themselves.
+    /// Jobs that could not be projected. Their readers fold the journal instead.
     given_up: BTreeSet<JobId>,
     waiters: Vec<oneshot::Sender<()>>,
     scrubs: Vec<ScrubRequest>,
-    /// Those that were requested before the current round began, so that it removes their rows.
+    /// Scrubs requested before the current round started. The round deletes the rows that they have to erase.
     due_scrubs: Vec<ScrubRequest>,
-    /// Whether the last round failed. Nobody waits for the next one.
+    /// Whether the last round failed. If so, readers do not wait for the next one.
     is_failing: bool,
     closing: bool,
     dead: bool,
 }
 
-/// The keys of memos that the tables do not show yet.
+/// The keys of memos that are not projected yet.
 #[derive(Debug, Default)]
 struct ChangedMemos {
     keys: HashSet<Digest>,
-    /// Whether others may have changed as well.
+    /// Whether memos under other keys may have changed too.
     is_incomplete: bool,
 }
 
@@ -138,7 +143,8 @@ impl InboxState {
     fn take_in(&mut self, frame: &Appended) {
         let keys = frame.events.iter().flat_map(JobEvent::memo_keys);
         self.memos[0].keys.extend(keys);
-        // The frame that crosses the limit is kept. It shares its items with the lead, and decoding it again would copy them.
+        // Buffer even the frame that crosses the limit. It shares its items with the lead, and decoding it again would
+        // copy them.
         if self.fresh_bytes < FRESH_BYTES_MAX {
             self.fresh
                 .entry(frame.header.job_id)
@@ -173,8 +179,8 @@ impl Inbox {
         }
     }
 
-    /// Announces that frames of these jobs are durable, with the frames themselves if nothing else has changed. Called before anybody
-    /// hears of them.
+    /// Announces that new frames of these jobs are durable. Pass the frames in `appended` if they are the only change.
+    /// Must be called before the appends are acknowledged.
     pub(crate) fn announce(
         &self,
         jobs: impl IntoIterator<Item = JobId>,
@@ -201,8 +207,8 @@ impl Inbox {
         }
     }
 
-    /// Waits until everything that is wanted and was announced so far stands in the tables. `false` where the tables
-    /// cannot be trusted for it, and the journal must be asked.
+    /// Waits until all frames announced so far that affect `wanted` are projected. Returns `false` if the tables cannot
+    /// be trusted for these rows, so that the journal must be read instead.
     pub(crate) async fn caught_up(&self, wanted: Wanted) -> bool {
         let Some(waiting) = self.wait(wanted) else {
             return self.is_sound(wanted);
@@ -210,7 +216,7 @@ impl Inbox {
         waiting.await.is_ok() && self.is_sound(wanted)
     }
 
-    /// Waits until the projector has gone through a round; `false` if rounds fail, or its thread has ended.
+    /// Waits until the projector has completed a round. Returns `false` if rounds are failing or its thread has exited.
     pub(crate) async fn works(&self) -> bool {
         let round = {
             let mut state = self.lock();
@@ -222,7 +228,7 @@ impl Inbox {
         round.await.is_ok()
     }
 
-    /// Clears the file of the rows of the jobs that were removed so far.
+    /// Erases the rows of all jobs removed so far from the file.
     pub(crate) async fn scrub(&self, depth: Scrub) -> Result<(), StoreError> {
         let stopped = || StoreError::Stopped {
             detail: format!("`{VIEWS_FILE}` cannot be updated"),
@@ -235,7 +241,7 @@ impl Inbox {
         scrubbed.await.map_err(|_| stopped())?
     }
 
-    /// Ends the thread once everything announced is projected.
+    /// Makes the thread exit once all announced frames are projected.
     pub(crate) fn close(&self) {
         self.lock().closing = true;
         self.changed.notify_all();
@@ -265,7 +271,7 @@ impl Inbox {
         !is_given_up && !state.dead
     }
 
-    /// Waits up to `timeout` for anything to do, and returns whether there is.
+    /// Waits up to `timeout` for work or for shutdown, and returns whether either has arrived.
     fn has_work_within(&self, timeout: Duration) -> bool {
         let waited = self
             .changed
@@ -274,7 +280,7 @@ impl Inbox {
         !state.is_idle()
     }
 
-    /// The next round's jobs and waiters; `None` when it is time to end.
+    /// Waits for the next round, and returns its jobs and waiters. Returns `None` when the thread should exit.
     fn next_round(&self) -> Option<(Vec<JobId>, Vec<oneshot::Sender<()>>)> {
         let mut state = self.lock();
         while state.is_idle() {
@@ -310,12 +316,12 @@ impl Inbox {
         state.given_up.extend(given_up);
         drop(state);
         for waiter in waiters {
-            // A reader that went away needs no answer.
+            // Ignore readers that have stopped waiting.
             let _ = waiter.send(());
         }
     }
 
-    /// Puts the jobs of a failed round back, and releases all readers. Returns whether the round before it failed too.
+    /// Requeues the jobs of a failed round, and releases all readers. Returns whether the previous round failed too.
     fn fail_round(&self) -> bool {
         let mut state = self.lock();
         let jobs = std::mem::take(&mut state.working);
@@ -343,25 +349,25 @@ impl Inbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, InboxState> {
-        // Every change of the state is one assignment; a panic leaves nothing half done.
+        // Each state change is a single assignment, so a panic cannot leave one half done.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The thread's own state.
+/// The state of the projector thread.
 pub(crate) struct Projector {
     inbox: Arc<Inbox>,
     journal: Connection,
     views: Connection,
     clock: Arc<dyn Clock>,
-    /// Folds, each with the time of its last use.
+    /// Cached folds, each with the time of its last use.
     kept: HashMap<JobId, (JobFold, Duration)>,
-    /// Whether the tables had the mark of a clean shutdown.
+    /// Whether `views.db` had a valid clean-shutdown marker.
     pub(super) was_clean: bool,
 }
 
 impl Projector {
-    /// Opens both files and announces what the tables lack. Tables that cannot be read are made anew.
+    /// Opens both databases and queues the jobs whose projections lag. Rebuilds the tables if they cannot be read.
     pub(crate) fn open(
         dir: &Path,
         stamp: Option<&str>,
@@ -400,7 +406,8 @@ impl Projector {
         })
     }
 
-    /// Works until the inbox is closed. Returns the tables if they are complete, and too large to be checked at each start.
+    /// Runs until the queue is closed. Returns the connection if the tables are complete and too large to be checked at
+    /// each start.
     pub(crate) fn run(mut self) -> Option<Connection> {
         let _ending = Ending(Arc::clone(&self.inbox));
         while let Some((jobs, waiters)) = self.inbox.next_round() {
@@ -432,7 +439,7 @@ impl Projector {
         (is_large && self.inbox.is_sound(Wanted::All)).then_some(self.views)
     }
 
-    /// Clears the file once for all requests that are due.
+    /// Scrubs the file once for all requests that are due.
     fn scrub(&self) {
         let requests = std::mem::take(&mut self.inbox.lock().due_scrubs);
         let Some(depth) = requests.iter().map(|(depth, _)| *depth).max() else {
@@ -447,9 +454,10 @@ impl Projector {
         }
     }
 
-    /// Takes the new frames of these jobs in. Answers the jobs whose journals it could not read.
+    /// Projects the new frames of these jobs. Returns the jobs whose journals could not be read.
     ///
-    /// Many jobs share a transaction: a commit writes a page of every table and index, however little has changed.
+    /// Many jobs share a transaction, because a commit writes a page of every table and index, however little has
+    /// changed.
     fn project(&mut self, jobs: &[JobId]) -> rusqlite::Result<Vec<JobId>> {
         let mut given_up = Vec::new();
         let mut left = jobs;
@@ -504,13 +512,13 @@ fn project_job(
     let kept = fold.take();
     let lease = match leases::load(journal, job_id) {
         Ok(Some(lease)) => lease,
-        // It was removed.
+        // The job was removed.
         Ok(None) => return views::forget(views, job_id).map(|()| Ok(false)),
         Err(error) => return Ok(Err(error)),
     };
     let cursor = views::cursor(views, job_id)?;
     if cursor.is_some_and(|cursor| (cursor.seq, cursor.head) == (lease.head.last_seq, lease.head.head)) {
-        // An earlier round has read ahead.
+        // An earlier round has already projected these frames.
         *fold = kept;
         return Ok(Ok(false));
     }
@@ -518,7 +526,7 @@ fn project_job(
     let first_seq = round.fold.seq();
     for frame in fresh {
         if frame.header.seq == round.fold.seq() + 1 && !round.diverged {
-            // They are in memory already, so the limit on frames does not matter.
+            // These frames are already in memory, so the frame limit does not apply.
             let _ = round.take(frame.frame());
         }
     }
@@ -533,7 +541,7 @@ fn project_job(
         return Ok(Ok(true));
     }
     if round.frames > 0 {
-        // It is outside of the seal, and a damaged one must not keep the job from its tables.
+        // The seal does not cover the size, and a corrupt value must not prevent the job from being projected.
         let bytes = leases::bytes(journal, lease.job_no).unwrap_or_default();
         views::write(views, job_id, bytes, &round.fold, &round.delta)?;
         ::metrics::counter!(metrics::PROJECTED).increment(round.frames);
@@ -546,17 +554,17 @@ fn project_job(
     Ok(Ok(has_more))
 }
 
-/// Whether the fold of a job with this many tasks has been idle for too long to be kept.
+/// Whether the fold of a job with this many tasks has been idle long enough to be evicted.
 fn is_unused(tasks: usize, idle: Duration) -> bool {
     idle >= KEPT_IDLE_MIN.max(KEPT_IDLE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
-/// Whether the folds of these jobs, with these tasks together, are too many to be kept. A job alone is kept at any size.
+/// Whether this many folds, with this many tasks in total, exceed the cache limits. A single job may be of any size.
 const fn is_surplus(jobs: usize, tasks: usize) -> bool {
     jobs > KEPT_JOBS_MAX || (jobs > 1 && tasks > KEPT_TASKS_MAX)
 }
 
-/// However the thread ends, by a panic too, no caller waits for it any more.
+/// A guard that releases all waiting callers when the thread exits, even by a panic.
 struct Ending(Arc<Inbox>);
 
 impl Drop for Ending {
@@ -565,11 +573,11 @@ impl Drop for Ending {
     }
 }
 
-/// What one transaction takes in.
+/// The projection of one job's frames within one transaction.
 struct Round {
     fold: JobFold,
     delta: Delta,
-    /// Where the tables stand; frames up to here only bring the fold back.
+    /// The last frame already in the tables. Frames up to it only rebuild the fold.
     cursor: Option<views::Cursor>,
     frames: u64,
     diverged: bool,
@@ -611,11 +619,12 @@ impl Round {
     }
 }
 
-/// Compares all cursors with all heads once, so that the tables also follow a journal that came from elsewhere.
+/// Queues every job whose cursor differs from its journal head, and deletes the rows of unknown jobs. This also
+/// reconciles the tables with a journal that was copied from elsewhere.
 fn announce_backlog(views: &Connection, leases: &[ListedLease], inbox: &Inbox) -> rusqlite::Result<()> {
     let mut cursors: HashMap<_, _> = views::cursors(views)?.into_iter().collect();
     let mut lagging = Vec::new();
-    // A damaged row is named when that job is read.
+    // A corrupt lease row is reported when its job is read.
     for lease in leases.iter().flatten() {
         let cursor = cursors.remove(&lease.job_id);
         let is_even = cursor.map_or(lease.head.last_seq == 0, |cursor| {
@@ -626,7 +635,7 @@ fn announce_backlog(views: &Connection, leases: &[ListedLease], inbox: &Inbox) -
         }
     }
     if !cursors.is_empty() {
-        // An interrupted erasure may have removed these jobs, and their text outlasts their rows.
+        // An interrupted erasure may have removed these jobs, and deleting their rows leaves their text in the file.
         let (reply, _) = oneshot::channel();
         inbox.lock().scrubs.push((Scrub::Full, reply));
     }
@@ -659,7 +668,7 @@ fn open_tables(dir: &Path) -> rusqlite::Result<Connection> {
 pub(crate) fn remove_tables(dir: &Path) {
     for suffix in ["", "-wal", "-shm"] {
         let path: PathBuf = dir.join(format!("{VIEWS_FILE}{suffix}"));
-        // What is not there need not be removed; what cannot be is told by the next attempt to open it.
+        // Ignore errors: a missing file is fine, and any other problem is reported by the next attempt to open it.
         let _ = std::fs::remove_file(path);
     }
 }

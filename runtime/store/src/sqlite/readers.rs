@@ -1,9 +1,9 @@
-//! Reading: a small pool of read-only connections, and answers that do not depend on how far the projector is. One
-//! exception: a job that looks for earlier work may miss what it has just finished itself.
+//! A small pool of read-only connections, and queries whose results do not depend on the projector's progress. The one
+//! exception is a memo lookup, which may miss work that the same job has just finished.
 //!
-//! A read of the process that also writes has waited for the projector and takes the tables as they are. Every other
-//! read (a second process beside a running one, a projector that could not) compares cursor and head, and folds the
-//! journal of a job that lags in memory. That costs a walk over one journal and is always right.
+//! In the writing process, a read has already waited for the projector and trusts the tables. Any other read, from a
+//! second process or after a projector failure, compares the cursor with the journal head, and folds a lagging job's
+//! journal in memory. That costs one pass over the journal and is always correct.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{ControlFlow, Range};
@@ -34,16 +34,15 @@ use crate::sqlite::{frames, schema, views};
 
 mod calls;
 
-/// Whether the tables are known to hold everything that the read must see.
+/// Whether the projections are known to contain everything that a read must see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tables {
-    /// They do.
     CaughtUp,
-    /// They may lag, be damaged, or be missing.
+    /// The projections may be stale, corrupt or missing.
     Doubtful,
 }
 
-/// The pool.
+/// A pool of read-only connections.
 #[derive(Debug)]
 pub(crate) struct Readers {
     dir: PathBuf,
@@ -68,7 +67,6 @@ impl Readers {
         }
     }
 
-    /// The data directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -96,14 +94,14 @@ impl Readers {
         answer
     }
 
-    /// Closes the idle connections and refuses further reads.
+    /// Closes the idle connections and rejects further reads.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
         self.permits.close();
         self.lock().clear();
     }
 
-    /// Opens one reader and keeps it, so that a directory that cannot be read is refused at once.
+    /// Opens one reader and adds it to the pool, so that an unreadable directory is detected immediately.
     pub(crate) fn warm_up(&self) -> Result<(), StoreError> {
         let reader = self.take()?;
         self.put_back(reader);
@@ -136,7 +134,7 @@ fn closed() -> StoreError {
     }
 }
 
-/// One pair of read-only connections.
+/// A pair of read-only connections, to the journal and the projections.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) journal: Connection,
@@ -144,14 +142,13 @@ pub(crate) struct Reader {
     views: Option<Connection>,
 }
 
-/// Everything that a journal says, folded in memory.
+/// A whole journal, folded in memory.
 struct Folded {
     fold: JobFold,
     delta: Delta,
 }
 
 impl Reader {
-    /// Opens the connections.
     pub(crate) fn open(dir: &Path, folder: Arc<BlobFolder>) -> Result<Self, StoreError> {
         let journal = schema::open_journal_to_read(dir)?;
         let views = schema::open_views_to_read(dir).ok().filter(views::are_known);
@@ -162,7 +159,7 @@ impl Reader {
         })
     }
 
-    /// Frames from a number on.
+    /// Returns up to `frames_max` frames, starting at sequence number `from`.
     pub(crate) fn frames(
         &self,
         job_id: JobId,
@@ -189,7 +186,7 @@ impl Reader {
         Ok(found)
     }
 
-    /// The newest snapshot. A damaged one is passed over, because the journal holds everything that was in it.
+    /// Returns the newest snapshot. A corrupt one is ignored, because the journal contains everything that was in it.
     pub(crate) fn snapshot(&self, job_id: JobId) -> Result<Option<Snapshot>, StoreError> {
         let tx = self.begin()?;
         let Some(lease) = leases::load(&tx, job_id)? else {
@@ -204,12 +201,10 @@ impl Reader {
         }
     }
 
-    /// A body.
     pub(crate) fn blob(&self, digest: Digest) -> Result<Blob, StoreError> {
         blobs::read(&self.journal, &self.folder, digest)
     }
 
-    /// One job.
     pub(crate) fn job(&self, job_id: JobId, tables: Tables) -> Result<Option<JobRow>, StoreError> {
         self.of_job(
             job_id,
@@ -219,7 +214,6 @@ impl Reader {
         )
     }
 
-    /// Its plan.
     pub(crate) fn plan(&self, job_id: JobId, tables: Tables) -> Result<Plan, StoreError> {
         self.of_job(
             job_id,
@@ -229,19 +223,16 @@ impl Reader {
         )
     }
 
-    /// Some of its tasks.
     pub(crate) fn tasks(&self, part: Part<'_>, tables: Tables) -> Result<Vec<TaskRow>, StoreError> {
         let folded = |folded: Folded| rows_at((0..).zip(folded.fold.tasks()), part.1);
         self.of_job(part.0, tables, |views| views::tasks(views, part), folded)
     }
 
-    /// Some of its steps.
     pub(crate) fn steps(&self, part: Part<'_>, tables: Tables) -> Result<Vec<StepRow>, StoreError> {
         let folded = |folded: Folded| rows_at(folded.delta.steps, part.1);
         self.of_job(part.0, tables, |views| views::steps(views, part), folded)
     }
 
-    /// Some of its artifacts.
     pub(crate) fn artifacts(&self, part: Part<'_>, tables: Tables) -> Result<Vec<ArtifactRow>, StoreError> {
         let folded = |folded: Folded| {
             let Delta {
@@ -255,7 +246,7 @@ impl Reader {
         self.of_job(part.0, tables, |views| views::artifacts(views, part), folded)
     }
 
-    /// Jobs, newest first.
+    /// Returns the jobs that match `filter`, newest first.
     pub(crate) fn jobs(&self, filter: &JobFilter, tables: Tables) -> Result<Vec<JobRow>, StoreError> {
         let rows_max = jobs_max(filter);
         if tables == Tables::CaughtUp
@@ -274,7 +265,7 @@ impl Reader {
         let mut rows = listed.unwrap_or_default();
         rows.retain(|row| !is_folded(row) && !self.is_gone(row.job_id));
         for lease in &to_fold {
-            // One damaged journal must not hide all the others; a caller who asks for that job is told.
+            // One corrupt journal must not hide all the others. Reading that job directly reports the error.
             let Some(folded) = self.fold_unless_damaged(lease.job_id)? else {
                 continue;
             };
@@ -285,7 +276,7 @@ impl Reader {
         Ok(rows)
     }
 
-    /// The newest finished work under a key.
+    /// Returns the newest memo under `key`.
     pub(crate) fn memo(
         &self,
         tenant: &TenantId,
@@ -298,7 +289,7 @@ impl Reader {
         {
             return Ok(entry.map(|entry| entry.memo));
         }
-        // Before the tables are asked, so that what the projector takes in meanwhile is found in one or the other.
+        // Do this before querying the tables, so that anything projected in between is found in one or the other.
         let lagging = self.lagging()?;
         let listed = self.look(find);
         let to_fold = if listed.is_some() {
@@ -321,13 +312,13 @@ impl Reader {
         Ok(newest.map(|entry| entry.memo))
     }
 
-    /// What the jobs of each tenant have spent since the start of an hour.
+    /// Returns each tenant's spending since `since`, which is the start of an hour.
     pub(crate) fn spent(
         &self,
         since: Timestamp,
         tables: Tables,
     ) -> Result<BTreeMap<TenantId, Costs>, StoreError> {
-        // Before the tables are asked, so that what the projector takes in meanwhile is counted once.
+        // Do this before querying the tables, so that anything projected in between is counted once.
         let lagging = match tables {
             Tables::CaughtUp => Vec::new(),
             Tables::Doubtful => self.lagging()?,
@@ -347,7 +338,7 @@ impl Reader {
             None => (BTreeMap::new(), self.with_frames()?),
         };
         for lease in to_fold {
-            // One damaged journal must not keep the jobs of all tenants from their work.
+            // One corrupt journal must not block the jobs of all tenants.
             let Some(Folded { fold, .. }) = self.fold_unless_damaged(lease.job_id)? else {
                 continue;
             };
@@ -364,8 +355,8 @@ impl Reader {
         Ok(spent)
     }
 
-    /// What a job has cost since the start of an hour. Where its journal is damaged that is not known, and must not keep it from
-    /// being removed.
+    /// Returns a job's hourly costs since `since`, which is the start of an hour. Returns none if its journal is
+    /// corrupt, so that the job can still be removed.
     pub(crate) fn costs(&self, job_id: JobId, since: Timestamp) -> Vec<HourlyCosts> {
         let listed = self.of_job(
             job_id,
@@ -383,28 +374,29 @@ impl Reader {
         costs
     }
 
-    /// Fails if the journal of a job has a frame of a newer version.
+    /// Fails if the job's journal has a frame written by a newer version.
     pub(crate) fn check_not_newer(&self, job_id: JobId) -> Result<(), StoreError> {
         let tx = self.begin()?;
         leases::load(&tx, job_id)?.map_or(Ok(()), |lease| frames::check_not_newer(&tx, &lease))
     }
 
-    /// How many jobs have not ended, as the tables say: to fold every journal again and again would take too long.
+    /// Counts the unfinished jobs from the projections alone, because folding every journal on each call would take too
+    /// long.
     pub(crate) fn open_jobs(&self) -> Result<OpenJobs, StoreError> {
         views::open_jobs(self.tables()?).map_err(read_failure)
     }
 
-    /// About how many bytes each job of a tenant takes, as the tables say.
+    /// Returns the approximate size in bytes of each job of a tenant, from the projections alone.
     pub(crate) fn sizes(&self, tenant: &TenantId) -> Result<BTreeMap<JobId, u64>, StoreError> {
         views::sizes(self.tables()?, tenant).map_err(read_failure)
     }
 
-    /// The sum of these sizes, and their number.
+    /// Returns the total size of a tenant's jobs, and their number.
     pub(crate) fn total_size(&self, tenant: &TenantId) -> Result<(u64, u64), StoreError> {
         views::total_size(self.tables()?, tenant).map_err(read_failure)
     }
 
-    /// The tenants that have jobs in the tables.
+    /// Returns the tenants that have jobs in the projections.
     pub(crate) fn tenants(&self) -> Result<BTreeSet<TenantId>, StoreError> {
         views::tenants(self.tables()?).map_err(read_failure)
     }
@@ -414,7 +406,7 @@ impl Reader {
         tables.ok_or_else(|| stopped("`views.db` is unavailable".to_owned()))
     }
 
-    /// A read transaction on the journal: head and frames of one moment.
+    /// Starts a read transaction on the journal, so that heads and frames are consistent.
     pub(crate) fn begin(&self) -> Result<rusqlite::Transaction<'_>, StoreError> {
         self.journal.unchecked_transaction().map_err(read_failure)
     }
@@ -434,7 +426,7 @@ impl Reader {
         Ok(self.fold(job_id)?.map(folded).unwrap_or_default())
     }
 
-    /// What the tables say, or nothing where they cannot be read.
+    /// Runs a query on the projections. Returns `None` if they cannot be read.
     fn look<T>(&self, listed: impl Fn(&Connection) -> rusqlite::Result<T>) -> Option<T> {
         match listed(self.views.as_ref()?) {
             Ok(rows) => Some(rows),
@@ -445,21 +437,21 @@ impl Reader {
         }
     }
 
-    /// Whether a job was removed, whatever the tables still say of it.
+    /// Whether a job was removed, even if the projections still contain it.
     fn is_gone(&self, job_id: JobId) -> bool {
         matches!(leases::load(&self.journal, job_id), Ok(None))
     }
 
     fn is_even(&self, job_id: JobId) -> Result<bool, StoreError> {
         let Some(lease) = leases::load(&self.journal, job_id)? else {
-            // Of a removed job the tables may still tell; its journal does not.
+            // The projections may still contain a removed job, so use the journal.
             return Ok(false);
         };
         let cursor = self.look(|views| views::cursor(views, job_id)).flatten();
         Ok(cursor.is_some_and(|cursor| (cursor.seq, cursor.head) == (lease.head.last_seq, lease.head.head)))
     }
 
-    /// Jobs that the tables do not show as they are.
+    /// Returns the leases of the jobs whose projections are out of date.
     fn lagging(&self) -> Result<Vec<LeaseRow>, StoreError> {
         let cursors: HashMap<_, _> = self
             .look(views::cursors)
@@ -474,7 +466,8 @@ impl Reader {
         Ok(leases)
     }
 
-    /// Jobs with a journal. A damaged lease row is passed over; a caller who asks for that job is told.
+    /// Returns the leases of the jobs that have a journal. Skips corrupt lease rows, which are reported when their job
+    /// is read directly.
     pub(crate) fn with_frames(&self) -> Result<Vec<LeaseRow>, StoreError> {
         let leases = leases::load_all(&self.journal)?
             .into_iter()
@@ -482,7 +475,8 @@ impl Reader {
         Ok(leases.filter(|lease| lease.head.last_seq > 0).collect())
     }
 
-    /// Folds a journal, or returns `None` for a damaged one. A newer one is an error: it is sound, and must not be left out.
+    /// Folds a journal, or returns `None` for a corrupt one. A journal from a newer version is an error, because it is
+    /// intact and must not be omitted.
     fn fold_unless_damaged(&self, job_id: JobId) -> Result<Option<Folded>, StoreError> {
         match self.fold(job_id) {
             Err(error @ StoreError::TooNew { .. }) => Err(error),
@@ -508,7 +502,7 @@ impl Reader {
     }
 }
 
-/// Of a whole list, the rows at some positions.
+/// Selects the rows whose positions are in `positions`.
 fn rows_at<T>(rows: impl IntoIterator<Item = (u64, T)>, positions: &Range<u64>) -> Vec<T> {
     let wanted = rows
         .into_iter()
@@ -516,7 +510,7 @@ fn rows_at<T>(rows: impl IntoIterator<Item = (u64, T)>, positions: &Range<u64>) 
     wanted.map(|(_, row)| row).collect()
 }
 
-/// The snapshot of a job, checked.
+/// Loads a job's snapshot and verifies its checksum.
 pub(crate) fn load_snapshot(conn: &Connection, lease: &LeaseRow) -> Result<Option<Snapshot>, StoreError> {
     let sql = "SELECT seq, state, hash FROM snapshots WHERE job_no = ?1";
     let mut statement = conn.prepare_cached(sql).map_err(read_failure)?;

@@ -1,7 +1,8 @@
-//! What removed jobs have cost: budgets count it until its month is over, so jobs may go before. Costs without a job are added here too.
+//! The costs of removed jobs. Budgets count them until the end of the month, so a job can be removed earlier. Costs
+//! that belong to no job are also recorded here.
 //!
-//! It is written in the transaction that removes a job, so each call is counted once whenever the process dies. To keep these sums
-//! in the file of the daemon's small facts was rejected for that: one of two files is always written first.
+//! The costs are written in the transaction that removes the job, so each call is counted exactly once even if the
+//! process dies. The control database is not used, because two files cannot be written atomically.
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
@@ -10,7 +11,8 @@ use rusqlite::{Connection, params};
 
 use crate::sqlite::views::{self, HourlyCosts};
 
-/// Adds all that a removed job has cost, also to a file that may not grow: jobs are removed to make room there.
+/// Adds the costs of a removed job. Temporarily lifts the database's size limit, because jobs are removed precisely to
+/// free space.
 pub(crate) fn add_all(conn: &Connection, costs: &[HourlyCosts]) -> rusqlite::Result<()> {
     let limit = |pages: u32| -> rusqlite::Result<u32> {
         conn.pragma_update_and_check(None, "max_page_count", pages, |row| row.get(0))
@@ -23,7 +25,7 @@ pub(crate) fn add_all(conn: &Connection, costs: &[HourlyCosts]) -> rusqlite::Res
     limit(pages_max).map(drop)
 }
 
-/// Adds what a removed job has cost within an hour, and forgets earlier months.
+/// Adds the costs of one hour, and deletes the rows of earlier months.
 fn add(conn: &Connection, (hour, tenant, costs): &HourlyCosts) -> rusqlite::Result<()> {
     conn.prepare_cached("DELETE FROM removed_costs WHERE hour < ?1")?
         .execute([hour.start_of_month().0])?;
@@ -31,7 +33,7 @@ fn add(conn: &Connection, (hour, tenant, costs): &HourlyCosts) -> rusqlite::Resu
     let before = conn
         .prepare_cached(sql)?
         .query_row(params![hour.0, tenant.as_str()], views::tenant_costs);
-    // A damaged row is written anew: an error would stop the writer.
+    // Overwrite a corrupt row, because an error would stop the writer.
     let sum = before.map_or(*costs, |(_, before)| before.plus(*costs));
     let sql = "INSERT OR REPLACE INTO removed_costs (hour, tenant, costs) VALUES (?1, ?2, ?3)";
     conn.prepare_cached(sql)?
@@ -39,11 +41,12 @@ fn add(conn: &Connection, (hour, tenant, costs): &HourlyCosts) -> rusqlite::Resu
     Ok(())
 }
 
-/// What removed jobs have cost each tenant since the start of an hour, in parts.
+/// Returns the costs of removed jobs since `since`, which is the start of an hour. There is one entry per tenant and
+/// hour.
 pub(crate) fn spent(conn: &Connection, since: Timestamp) -> rusqlite::Result<Vec<(TenantId, Costs)>> {
     let mut statement = conn.prepare_cached("SELECT tenant, costs FROM removed_costs WHERE hour >= ?1")?;
     let rows = statement.query_map([since.0], views::tenant_costs)?;
-    // One damaged row must not keep the jobs of all tenants from their work.
+    // One corrupt row must not block the jobs of all tenants.
     Ok(rows.filter_map(Result::ok).collect())
 }
 

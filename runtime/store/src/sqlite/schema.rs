@@ -1,9 +1,9 @@
-//! The two database files: how they are opened, and the tables of the journal's.
+//! Connection setup for the database files, and the journal's schema.
 //!
-//! `journal.db` is the truth and is written with `synchronous=FULL`: a power cut loses no acknowledged frame. Frames
-//! lie in one tree whose key is the job's number and the frame's number together, so that an append touches one page
-//! of its job and no index, and a job is read in one sweep. `views.db` can be made again from the journal, so it is
-//! written with `synchronous=NORMAL`, which costs no sync.
+//! `journal.db` is the source of truth and is written with `synchronous=FULL`, so a power failure loses no acknowledged
+//! frame. All frames are in one B-tree keyed by job number and sequence number, so an append touches one page of its
+//! job and no index, and a job is read in one range scan. `views.db` can be rebuilt from the journal, so it is written
+//! with `synchronous=NORMAL`, which needs no sync per commit.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::sqlite::failure::{read_failure, write_failure};
 use crate::sqlite::formats;
 use crate::sqlite::options::StoreOptions;
 
-/// Version of the journal's tables.
+/// The journal's schema version.
 pub(crate) const JOURNAL_FORMAT: u32 = formats::JOURNAL.known;
 
-/// Bits of a frame's key that hold its number; the bits above hold the job's.
+/// Number of low bits of a frame's key that hold its sequence number. The higher bits hold the job number.
 pub(crate) const SEQ_BITS: u32 = 32;
 
-/// Readers of another process may hold a lock for a moment.
+/// Readers in another process may hold a lock briefly.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The page cache of one connection. The operating system caches the files too, so a larger one costs memory and gains no speed.
@@ -31,7 +31,7 @@ pub(crate) const CACHE_KIB: i64 = 2 * 1024;
 const PAGE_BYTES: u64 = 4096;
 const READER_FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_ONLY.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
 
-/// One entry per version: what leads from the version before to it.
+/// One migration per schema version, each upgrading from the previous version.
 const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Where each job stands: its fence and its head. `seal` is a hash over the row.
@@ -145,7 +145,7 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
 ",
 ];
 
-/// Opens the journal for its one writer and brings its tables up to date.
+/// Opens the journal for its single writer and migrates its tables.
 pub(crate) fn open_journal(dir: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
     let refused = |error: rusqlite::Error| open_failure(dir, &error);
     let mut conn = Connection::open_with_flags(dir.join(JOURNAL_FILE), writer_flags()).map_err(refused)?;
@@ -154,12 +154,13 @@ pub(crate) fn open_journal(dir: &Path, options: &StoreOptions) -> Result<Connect
     formats::JOURNAL.check(found)?;
     set_up_durable(&conn).map_err(refused)?;
     migrate(&mut conn, found).map_err(refused)?;
-    // Last: one that was filled by an older program must open, or nothing in it could be removed.
+    // Set the limit last: a journal that an older version has filled must still open, or nothing could be removed from
+    // it.
     set_limit(&conn, options).map_err(refused)?;
     Ok(conn)
 }
 
-/// Opens the projections for the projector, without tables.
+/// Opens the projection database for the projector, without creating its tables.
 pub(crate) fn open_views(dir: &Path) -> rusqlite::Result<Connection> {
     let conn = Connection::open_with_flags(dir.join(VIEWS_FILE), writer_flags())?;
     configure(&conn, CACHE_KIB)?;
@@ -168,28 +169,26 @@ pub(crate) fn open_views(dir: &Path) -> rusqlite::Result<Connection> {
     Ok(conn)
 }
 
-/// Opens the journal for reading only.
 pub(crate) fn open_journal_to_read(dir: &Path) -> Result<Connection, StoreError> {
     let conn = open_to_read(&dir.join(JOURNAL_FILE)).map_err(|error| open_failure(dir, &error))?;
     match user_version(&conn).map_err(read_failure)? {
         0 => Err(StoreError::NoData {
             path: dir.display().to_string(),
         }),
-        // An older one has the tables that readers ask.
+        // An older format also has the tables that readers query.
         found => formats::JOURNAL.check(found).map(|()| conn),
     }
 }
 
-/// Opens the projections for reading only.
 pub(crate) fn open_views_to_read(dir: &Path) -> rusqlite::Result<Connection> {
     open_to_read(&dir.join(VIEWS_FILE))
 }
 
-/// Copies the write-ahead log into the database.
+/// Copies the write-ahead log into the database, and returns whether all of it was copied. A reader of an older
+/// snapshot can prevent that.
 ///
-/// Done by hand, because the automatic checkpoint swallows its errors: a failed sync of the database would be tried
-/// again, reported as well the second time, and the log that still held the frames would be overwritten. Answers
-/// whether all of the log could be copied; a reader that still looks at an older state holds a part of it back.
+/// Automatic checkpoints are not used, because they swallow errors: a failed sync of the database would be retried and
+/// appear to succeed, and the log that still held the frames would be overwritten.
 pub(crate) fn checkpoint(conn: &Connection, mode: &str) -> rusqlite::Result<bool> {
     conn.query_row(&format!("PRAGMA wal_checkpoint({mode})"), [], |row| {
         let is_held: bool = row.get(0)?;
@@ -199,11 +198,12 @@ pub(crate) fn checkpoint(conn: &Connection, mode: &str) -> rusqlite::Result<bool
     })
 }
 
-/// Clears a database and its log of removed rows. The outer error is a failed checkpoint, after which the file cannot be trusted.
+/// Erases deleted rows from a database and its log. The outer error is a failed checkpoint, after which the file cannot
+/// be trusted.
 ///
-/// `secure_delete` alone is not enough: a page keeps copies of the rows that have moved to another one.
+/// `secure_delete` alone is not enough, because a page retains copies of rows that have moved to another page.
 pub(crate) fn scrub(conn: &Connection, depth: Scrub) -> rusqlite::Result<Result<(), StoreError>> {
-    /// The largest database that is rewritten in about a second.
+    /// The largest database that can be rewritten in about a second.
     const ROUTINE_BYTES_MAX: u64 = 128 * 1024 * 1024;
     let mut scrubbed = Ok(());
     if depth == Scrub::Full || database_bytes(conn)? <= ROUTINE_BYTES_MAX {
@@ -217,11 +217,10 @@ pub(crate) fn scrub(conn: &Connection, depth: Scrub) -> rusqlite::Result<Result<
     Ok(scrubbed)
 }
 
-/// Opens a database for reading only.
 pub(crate) fn open_to_read(path: &Path) -> rusqlite::Result<Connection> {
     let mut conn = Connection::open_with_flags(path, READER_FLAGS)?;
-    // The first read tells whether the write-ahead log can be shared. It cannot where the folder is read-only; then
-    // no process writes either, and the file may be taken as it is unless a log was left behind.
+    // The first read shows whether the write-ahead log can be shared. It cannot in a read-only directory, but then no
+    // process writes either, so the file can be opened as immutable unless a log was left behind.
     if user_version(&conn).is_err() && !has_log(path) {
         conn = open_immutable(path)?;
     }
@@ -229,7 +228,8 @@ pub(crate) fn open_to_read(path: &Path) -> rusqlite::Result<Connection> {
     Ok(conn)
 }
 
-/// Like [`open_to_read`], but creates no files beside a database that no process has open. Reads may fail if one then starts to write.
+/// Like [`open_to_read`], but creates no companion files for a database that no process has open. Reads may fail if a
+/// process then starts writing.
 pub(crate) fn open_to_inspect(path: &Path) -> rusqlite::Result<Connection> {
     if path.with_extension("db-wal").exists() {
         return open_to_read(path);
@@ -249,7 +249,7 @@ pub(super) fn has_log(path: &Path) -> bool {
     std::fs::metadata(log).is_ok_and(|log| log.len() > 0)
 }
 
-/// A path as it may stand in a URI.
+/// Escapes a path for use in a URI.
 fn escape(path: &Path) -> String {
     let text = path.to_string_lossy();
     text.replace('%', "%25").replace('?', "%3f").replace('#', "%23")
@@ -262,24 +262,24 @@ pub(crate) fn writer_flags() -> OpenFlags {
 pub(crate) fn configure(conn: &Connection, cache_kib: i64) -> rusqlite::Result<()> {
     conn.busy_timeout(BUSY_TIMEOUT)?;
     conn.set_prepared_statement_cache_capacity(64);
-    // Without it a kept statement is parsed and planned again for each new value that it is given.
+    // Without this, a cached statement is parsed and planned again for each new bound value.
     conn.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     conn.pragma_update(None, "cache_size", -cache_kib)?;
     conn.pragma_update_and_check(None, "secure_delete", "ON", |_| Ok(()))?;
     conn.pragma_update(None, "trusted_schema", "OFF")
 }
 
-/// Sets a file up to lose nothing that was committed.
+/// Configures a connection so that no commit is lost, and disables automatic checkpoints.
 pub(crate) fn set_up_durable(conn: &Connection) -> rusqlite::Result<()> {
     set_wal(conn)?;
     conn.pragma_update(None, "synchronous", "FULL")?;
-    // On macOS a plain sync does not reach the platter.
+    // On macOS a plain `fsync` does not flush the drive's cache.
     conn.pragma_update(None, "fullfsync", "ON")?;
     conn.pragma_update(None, "checkpoint_fullfsync", "ON")?;
     conn.pragma_update_and_check(None, "wal_autocheckpoint", 0, |_| Ok(()))
 }
 
-/// Lets a file grow as far as the options say. One that is larger keeps its size.
+/// Applies the size limit from `options`. A file that is already larger keeps its size.
 pub(crate) fn set_limit(conn: &Connection, options: &StoreOptions) -> rusqlite::Result<()> {
     let Some(bytes_max) = options.database_bytes_max else {
         return Ok(());
@@ -288,12 +288,12 @@ pub(crate) fn set_limit(conn: &Connection, options: &StoreOptions) -> rusqlite::
     conn.pragma_update_and_check(None, "max_page_count", pages, |_| Ok(()))
 }
 
-/// Has a database keep a write-ahead log from now on.
+/// Switches a database to write-ahead logging.
 pub(crate) fn set_wal(conn: &Connection) -> rusqlite::Result<()> {
     conn.pragma_update_and_check(None, "journal_mode", "WAL", |_| Ok(()))
 }
 
-/// Brings the tables of a journal up to date, from the version that was found; 0 where it has none.
+/// Migrates the journal's tables from version `found`, which is 0 for an empty database.
 pub(crate) fn migrate(conn: &mut Connection, found: u32) -> rusqlite::Result<()> {
     for (format, statements) in (1_u32..).zip(JOURNAL_MIGRATIONS).skip(found as usize) {
         let tx = conn.transaction()?;
@@ -305,7 +305,8 @@ pub(crate) fn migrate(conn: &mut Connection, found: u32) -> rusqlite::Result<()>
     Ok(())
 }
 
-/// Bytes that a database uses, with what its log adds to it. What removed rows have left free is there for new ones.
+/// Returns the bytes that a database uses, including pages that are still in its log. Free pages are not counted,
+/// because new rows reuse them.
 pub(crate) fn database_bytes(conn: &Connection) -> rusqlite::Result<u64> {
     let pages = |sql: &str| conn.query_row(sql, [], |row| row.get::<_, u32>(0));
     let used = pages("PRAGMA page_count")?.saturating_sub(pages("PRAGMA freelist_count")?);
@@ -322,12 +323,13 @@ pub(crate) fn first_corrupt_page(conn: &Connection) -> rusqlite::Result<Option<S
         .map(str::to_owned))
 }
 
-/// The version of a file's tables; 0 where it has none.
+/// Returns the schema version, or 0 if the database has no tables.
 pub(crate) fn user_version(conn: &Connection) -> rusqlite::Result<u32> {
     conn.query_row("PRAGMA user_version", [], |row| row.get(0))
 }
 
-/// Fails if a database in this directory is newer. A missing or unreadable file is reported by the code that opens it.
+/// Fails if this database in `dir` has a newer format. A missing or unreadable file is reported by the code that opens
+/// it.
 pub(crate) fn check_format(format: formats::Format, dir: &Path) -> Result<(), StoreError> {
     let found = open_to_read(&dir.join(format.file)).and_then(|conn| user_version(&conn));
     format.check(found.unwrap_or(0))

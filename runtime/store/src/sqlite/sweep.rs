@@ -1,10 +1,12 @@
-//! Gives back what removed jobs have held: their frames, and the bodies that no other journal names.
+//! Garbage collection for removed jobs: deletes their frames, and the blobs that no other journal references.
 //!
-//! Jobs share bodies by content, so a body goes only after every journal was looked through. A reader does that while
-//! appends go on, and the writer removes in small pieces between them. Two tables beside the journals carry the work over
-//! a crash: `removed`, the jobs whose frames are still here, and `released`, the bodies that these have named. An append
-//! that names a body takes it out of `released` in its own transaction, so what is taken up again meanwhile stays. The way
-//! rejected was a count of uses beside each body: every append would write it, and one wrong count loses a body.
+//! Jobs share blobs by content, so a blob is deleted only after all journals have been scanned. A reader scans while
+//! appends continue, and the writer deletes in small batches between them. Two tables let the work survive a crash:
+//! `removed` lists the jobs whose frames still exist, and `released` the blobs that those frames referenced. An append
+//! that references a blob removes it from `released` in the same transaction, so a blob that is reused during the scan
+//! survives.
+//!
+//! Reference counts are not used, because every append would have to write them, and one wrong count would lose a blob.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
@@ -26,39 +28,36 @@ use crate::sqlite::failure::{read_failure, stopped, write_failure};
 use crate::sqlite::schema::{self, SEQ_BITS};
 use crate::sqlite::{frames, leases};
 
-/// Frames or bodies that the writer removes at once.
+/// Maximum number of frames or blobs in one batch.
 const PIECE_ROWS: usize = 256;
 
-/// Bytes of these after which no further one is added.
+/// A batch ends once its frames or blobs reach this size.
 const PIECE_BYTES: u64 = 1024 * 1024;
 
-/// Bundles whose files are remembered.
+/// Maximum number of bundles whose file lists are cached.
 const BUNDLES_KEPT: usize = 1024;
 
-/// Number of links that are remembered.
+/// Maximum number of visited blob chain links that are remembered.
 const LINKS_KEPT: usize = 200_000;
 
-/// What a removed row adds to the write-ahead log: a page of a table or an index.
+/// Bytes that deleting a row adds to the write-ahead log: one page of a table or an index.
 const ROW_LOG_BYTES: u64 = 4096;
 
-/// What the writer removes in one transaction.
+/// A batch of rows that the writer deletes in one transaction.
 #[derive(Debug, Clone)]
 pub(crate) enum Piece {
-    /// Frames of a removed job.
     Frames {
-        /// Their keys.
         keys: Range<i64>,
-        /// The bodies that they name.
         named: Vec<Digest>,
-        /// The number of the job, where these are its last.
+        /// The job number, if these are the job's last frames.
         ended: Option<i64>,
     },
-    /// Bodies that removed jobs have named, each with whether another journal names it.
+    /// Blobs that removed jobs referenced, each with whether another journal still references it.
     Bodies(Vec<(Digest, bool)>),
 }
 
 impl Piece {
-    /// About what its removal adds to the write-ahead log.
+    /// Estimates the bytes that deleting this batch adds to the write-ahead log.
     pub(crate) const fn log_bytes(&self) -> u64 {
         let rows = match self {
             Self::Frames { named, .. } => named.len(),
@@ -68,12 +67,12 @@ impl Piece {
     }
 }
 
-/// Removes a piece, within a transaction of the writer.
+/// Deletes a batch within the writer's transaction.
 pub(crate) fn remove(conn: &Connection, piece: &Piece) -> rusqlite::Result<()> {
     match piece {
         Piece::Frames { keys, named, ended } => {
-            // A sweep that was dropped may have handed this piece in as well. Behind the last one, the number of the job is
-            // free for another job.
+            // A cancelled sweep may have submitted the same batch. After the job's last batch, its number may belong to
+            // a new job.
             let job_no = keys.start >> SEQ_BITS;
             if !conn
                 .prepare_cached("SELECT 1 FROM removed WHERE job_no = ?1")?
@@ -81,7 +80,8 @@ pub(crate) fn remove(conn: &Connection, piece: &Piece) -> rusqlite::Result<()> {
             {
                 return Ok(());
             }
-            // The frames first: the list of bodies finds room where they were, also in a file that may not grow.
+            // Delete the frames first, so that the list of blobs can reuse their pages even if the file is at its size
+            // limit.
             conn.prepare_cached("DELETE FROM frames WHERE id >= ?1 AND id < ?2")?
                 .execute([keys.start, keys.end])?;
             let mut release = conn.prepare_cached("INSERT OR IGNORE INTO released (digest) VALUES (?1)")?;
@@ -96,7 +96,7 @@ pub(crate) fn remove(conn: &Connection, piece: &Piece) -> rusqlite::Result<()> {
         Piece::Bodies(bodies) => {
             let mut remove = conn.prepare_cached("DELETE FROM blobs WHERE digest = ?1")?;
             for (digest, is_named) in bodies {
-                // What an append has named since it was looked for is not listed any more.
+                // A blob that an append has referenced since the scan is no longer listed.
                 if keep(conn, *digest)? && !is_named {
                     remove.execute([digest.as_bytes()])?;
                 }
@@ -106,7 +106,7 @@ pub(crate) fn remove(conn: &Connection, piece: &Piece) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Takes a body off the list of those that may go, and answers whether it stood there.
+/// Removes a blob from the deletion candidates in `released`, and returns whether it was listed.
 pub(crate) fn keep(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> {
     let removed = conn
         .prepare_cached("DELETE FROM released WHERE digest = ?1")?
@@ -114,38 +114,39 @@ pub(crate) fn keep(conn: &Connection, digest: Digest) -> rusqlite::Result<bool> 
     Ok(removed > 0)
 }
 
-/// Whether an earlier process has left something to give back.
+/// Whether an earlier process has left frames or blobs to be swept.
 pub(crate) fn is_open(conn: &Connection) -> rusqlite::Result<bool> {
     let sql = "SELECT EXISTS (SELECT 1 FROM removed) OR EXISTS (SELECT 1 FROM released)";
     conn.query_row(sql, [], |row| row.get(0))
 }
 
-/// One look at what can be given back, on a connection of its own: it may take minutes.
+/// One garbage collection pass. It has a dedicated connection, because it may take minutes.
 pub(crate) struct Sweep {
     conn: Connection,
     reading: Reading,
-    /// Numbers of removed jobs whose frames are still here. One that is removed from now on is left to the next sweep.
+    /// Numbers of the removed jobs whose frames still exist. Jobs removed after the sweep has started are left for the
+    /// next one.
     removed: Vec<i64>,
     has_looked: bool,
     freed: Freed,
 }
 
-/// Some frames that follow each other.
+/// A run of consecutive frames.
 struct Page {
     keys: Range<i64>,
     named: Vec<Digest>,
     bytes: u64,
     is_last: bool,
-    /// Why it is not known what one of them names.
+    /// The error, if the references of one of the frames could not be determined.
     damage: Option<StoreError>,
 }
 
 impl Sweep {
-    /// Opens the journals of a data directory to look through them.
+    /// Starts a sweep of the journals in a data directory.
     pub(crate) fn open(dir: &Path, folder: Arc<BlobFolder>) -> Result<Self, StoreError> {
         let conn = schema::open_journal_to_read(dir)?;
-        // Bodies that no journal names, as far as it is known. The table may be larger than memory, lies in a temporary
-        // file then, and goes with the connection.
+        // Blobs for which no reference has been found so far. The table may exceed memory and spill to a temporary
+        // file. It is dropped with the connection.
         let table = "CREATE TEMP TABLE unnamed (digest BLOB PRIMARY KEY) WITHOUT ROWID";
         conn.execute_batch(table).map_err(own_failure)?;
         let removed = numbers_of_removed(&conn).map_err(read_failure)?;
@@ -159,7 +160,7 @@ impl Sweep {
         })
     }
 
-    /// What is to be removed next, when the piece before it is durable; nothing at the end.
+    /// Returns the next batch to delete, or `None` at the end. The previous batch must already be durable.
     pub(crate) fn next_piece(&mut self) -> Result<Option<Piece>, StoreError> {
         if let Some(job_no) = self.removed.last().copied() {
             let page = self.page(keys_of(job_no), &BTreeSet::new())?;
@@ -183,19 +184,19 @@ impl Sweep {
         self.next_bodies().map_err(read_failure)
     }
 
-    /// Removes the files of bodies whose rows have gone, and answers what was given back in all.
+    /// Removes the files of blobs whose rows were deleted, and returns the total that was freed.
     pub(crate) fn finish(self) -> Result<Freed, StoreError> {
         let has_row = |digest| blobs::exists(&self.conn, digest).map_err(read_failure);
         self.reading.folder.remove_strays(has_row)?;
         Ok(self.freed)
     }
 
-    /// What would be given back if these jobs were removed as well.
+    /// Computes how much a sweep would free if `jobs` were also removed.
     pub(crate) fn weigh(mut self, jobs: &[JobId]) -> Result<Freed, StoreError> {
         let mut without: BTreeSet<i64> = self.removed.iter().copied().collect();
         let jobs: BTreeSet<&JobId> = jobs.iter().collect();
         if !jobs.is_empty() {
-            // One with a damaged row is not removed.
+            // A job with a corrupt lease row cannot be removed.
             let leases = leases::load_all(&self.conn)?.into_iter().flatten();
             without.extend(
                 leases
@@ -203,7 +204,7 @@ impl Sweep {
                     .map(|lease| lease.job_no),
             );
         }
-        // Old jobs have consecutive numbers, and their frames are read in one pass.
+        // Old jobs have consecutive numbers, so their frames can be read in one pass.
         let numbers: Vec<i64> = without.iter().copied().collect();
         for run in numbers.chunk_by(|one, next| one + 1 == *next) {
             let mut keys = keys_of(run[0]).start..keys_of(run[run.len() - 1]).end;
@@ -221,8 +222,8 @@ impl Sweep {
         Ok(self.freed)
     }
 
-    /// Lists the bodies that no journal names but those of `without`, and adds them up. Where a journal cannot be read to
-    /// its end, all bodies stay.
+    /// Finds the candidate blobs that no journal outside `without` references, and sums their sizes. Fails if a journal
+    /// cannot be read completely, so that no blob is deleted.
     fn look_through(&mut self, without: &BTreeSet<i64>) -> Result<(), StoreError> {
         let released = "INSERT OR IGNORE INTO unnamed SELECT digest FROM released";
         self.conn.execute(released, []).map_err(own_failure)?;
@@ -239,7 +240,7 @@ impl Sweep {
             }
             keys.start = page.keys.end;
         }
-        // A body in a file counts as what it was before it was compressed.
+        // A blob in a file counts with its uncompressed size.
         let sum = "SELECT count(*), coalesce(sum(coalesce(length(body), bytes)), 0)
                    FROM unnamed CROSS JOIN blobs USING (digest)";
         let sums = self
@@ -256,7 +257,7 @@ impl Sweep {
         self.conn.prepare_cached(sql)?.query_row([], |row| row.get(0))
     }
 
-    /// Carries a statement out for each of these bodies.
+    /// Executes `sql` for each digest, in one transaction.
     fn change(&self, sql: &str, bodies: &[Digest]) -> Result<(), StoreError> {
         let changed = self.conn.unchecked_transaction().and_then(|tx| {
             for digest in bodies {
@@ -267,9 +268,9 @@ impl Sweep {
         changed.map_err(own_failure)
     }
 
-    /// Reads frames, as many as are removed at once, and passes over those of the jobs `without`.
+    /// Reads one batch of frames, skipping the jobs in `without`.
     fn page(&mut self, keys: Range<i64>, without: &BTreeSet<i64>) -> Result<Page, StoreError> {
-        // To look through all journals may take minutes, for which a process would not end.
+        // Scanning all journals may take minutes, and must not delay process exit.
         if self.reading.folder.is_closed() {
             return Err(stopped("the store is closed".to_owned()));
         }
@@ -307,7 +308,8 @@ impl Sweep {
         Ok(page)
     }
 
-    /// The first bodies of the list; each leaves it when it is removed or stays for good.
+    /// Returns the first batch of blobs in `released`. Processing a batch removes its blobs from that table, whether
+    /// they are deleted or retained.
     fn next_bodies(&self) -> rusqlite::Result<Option<Piece>> {
         let sql = "SELECT released.digest, unnamed.digest IS NULL, coalesce(length(body), 0) FROM released
                    LEFT JOIN unnamed ON unnamed.digest = released.digest
@@ -327,12 +329,12 @@ impl Sweep {
     }
 }
 
-/// Finds out what frames name.
+/// Finds the blobs that frames reference.
 pub(crate) struct Reading {
     folder: Arc<BlobFolder>,
-    /// The files of bundles by their addresses.
+    /// The digests of each bundle's files, by the bundle's digest.
     bundles: BTreeMap<Digest, Vec<Digest>>,
-    /// Links that it has returned with all their predecessors, and does not follow again.
+    /// Chain links already returned with all their predecessors, which are not followed again.
     links: HashSet<Digest>,
 }
 
@@ -345,12 +347,13 @@ impl Reading {
         }
     }
 
-    /// Makes it return whole chains again.
+    /// Clears the visited links, so that whole chains are returned again.
     pub(crate) fn forget_links(&mut self) {
         self.links.clear();
     }
 
-    /// The bodies that a frame names: those of its events, the new links of their chains, the bundle of its job, and the files of that bundle.
+    /// Returns the blobs that a frame references: its events' blobs, the unvisited links of their chains, and a
+    /// submitted job's bundle with its files.
     pub(crate) fn named_by(
         &mut self,
         events: &[JobEvent],
@@ -371,7 +374,7 @@ impl Reading {
         Ok(named)
     }
 
-    /// Returns the predecessors of a link, up to the first that it has followed before.
+    /// Returns the predecessors of a chain link, up to the first one already visited.
     fn new_links(&mut self, last: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {
         if self.links.len() >= LINKS_KEPT {
             self.forget_links();
@@ -381,7 +384,7 @@ impl Reading {
         while let Some(address) = link.filter(|address| self.links.insert(*address)) {
             link = match blobs::read(conn, &self.folder, address) {
                 Ok(body) => predecessor(&body),
-                // No reader gets past it either.
+                // No other reader can follow the chain past this link either.
                 Err(StoreError::NoBlob { .. } | StoreError::Corrupt { .. }) => None,
                 Err(error) => return Err(error),
             };
@@ -396,7 +399,7 @@ impl Reading {
         }
         let bundle = match blobs::read(conn, &self.folder, address) {
             Ok(body) => match stored::decode_json("a job's bundle", body.bytes()) {
-                // One that does not parse names no files; its job cannot be resumed either.
+                // A bundle that does not parse references no files. Its job cannot be resumed either.
                 Err(StoreError::Corrupt { .. }) => Bundle::default(),
                 bundle => bundle?,
             },
@@ -412,7 +415,8 @@ impl Reading {
     }
 }
 
-/// Keeps a `TooNew` only if the job's chain confirms it: a sweep checks no hashes, and a flipped bit can look like a new event.
+/// Turns a `TooNew` error into `Corrupt` unless the job's hash chain confirms it. A sweep checks no hashes, and a
+/// flipped bit can look like a new event type.
 fn confirm(conn: &Connection, job_no: i64, error: StoreError) -> StoreError {
     if !matches!(error, StoreError::TooNew { .. }) {
         return error;
@@ -430,12 +434,12 @@ fn numbers_of_removed(conn: &Connection) -> rusqlite::Result<Vec<i64>> {
     statement.query_map([], |row| row.get(0))?.collect()
 }
 
-/// The keys of all frames of a job.
+/// Returns the key range of a job's frames.
 const fn keys_of(job_no: i64) -> Range<i64> {
     job_no << SEQ_BITS..(job_no + 1) << SEQ_BITS
 }
 
-/// What a failure of the temporary table means: nothing is wrong with the journals.
+/// Classifies a failure of the temporary table. A full disk is not reported as journal corruption.
 fn own_failure(error: rusqlite::Error) -> StoreError {
     match error.sqlite_error_code() {
         Some(ErrorCode::DiskFull) => write_failure(&error),

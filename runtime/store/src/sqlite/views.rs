@@ -1,8 +1,8 @@
-//! The tables of `views.db`: what the fold gave out, as rows of JSON beside the columns that they are found by.
+//! The tables of `views.db`: the fold's output as JSON rows, next to the columns used for lookups.
 //!
-//! Everything here can be made again from the journal. So there are no migrations: tables of an older version are
-//! dropped and filled anew. JSON was chosen over a column per field because people look into it with `sqlite3`
-//! (`row ->> '$.status'`), and because a new field needs no new table.
+//! Everything can be rebuilt from the journal, so there are no migrations: tables of an older version are dropped and
+//! refilled. Rows are JSON rather than one column per field, because people inspect them with `sqlite3`
+//! (`row ->> '$.status'`), and because a new field needs no schema change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -26,13 +26,13 @@ use crate::sqlite::schema::user_version;
 
 pub(crate) mod calls;
 
-/// What a tenant was charged in the hour that began then.
+/// A tenant's costs in the hour that starts at the timestamp.
 pub(crate) type HourlyCosts = (Timestamp, TenantId, Costs);
 
-/// Version of the tables and of the rows in them.
+/// The version of the schema and of the JSON rows.
 pub(crate) const VIEWS_FORMAT: u32 = formats::VIEWS.known;
 
-/// What comes behind the id of every job: these have 16 bytes.
+/// A key that sorts after every job ID, since IDs have 16 bytes.
 const BEHIND_ALL: &[u8] = &[u8::MAX; 17];
 
 /// The tables whose rows belong to a job.
@@ -103,16 +103,15 @@ const SCHEMA: &str = "
     CREATE INDEX calls_by_approval ON calls (approval_id) WHERE approval_id IS NOT NULL;
 ";
 
-/// How far a job's journal has been taken in.
+/// The last projected frame of a job's journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cursor {
-    /// Number of the last frame.
     pub(crate) seq: u64,
-    /// Its hash: a journal that was put back from a backup has another one.
+    /// The frame's hash, which reveals a journal that was restored from a backup.
     pub(crate) head: Digest,
 }
 
-/// Makes the tables, or makes them anew where they are of an older version.
+/// Creates the tables, dropping any of an older version.
 pub(crate) fn set_up(conn: &mut Connection) -> rusqlite::Result<()> {
     if user_version(conn)? == VIEWS_FORMAT {
         return Ok(());
@@ -126,12 +125,13 @@ pub(crate) fn set_up(conn: &mut Connection) -> rusqlite::Result<()> {
     tx.commit()
 }
 
-/// Whether the tables are there and of this version.
+/// Whether the tables exist and have the current version.
 pub(crate) fn are_known(conn: &Connection) -> bool {
     user_version(conn).is_ok_and(|format| format == VIEWS_FORMAT)
 }
 
-/// Forgets a job, within the caller's transaction: without its cursor the rest would never be found again.
+/// Deletes a job's rows. The caller must hold a transaction, because rows left without their cursor would never be
+/// found again.
 pub(crate) fn forget(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
     for (hour, tenant, old) in costs(conn, job_id, Timestamp(0))? {
         change_total(conn, hour, &tenant, old, Costs::default())?;
@@ -143,7 +143,6 @@ pub(crate) fn forget(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Every cursor.
 pub(crate) fn cursors(conn: &Connection) -> rusqlite::Result<Vec<(JobId, Cursor)>> {
     let mut statement = conn.prepare_cached("SELECT job_id, seq, head FROM cursors")?;
     let rows = statement.query_map([], |row| {
@@ -156,7 +155,6 @@ pub(crate) fn cursors(conn: &Connection) -> rusqlite::Result<Vec<(JobId, Cursor)
     rows.collect()
 }
 
-/// The cursor of one job.
 pub(crate) fn cursor(conn: &Connection, job_id: JobId) -> rusqlite::Result<Option<Cursor>> {
     let mut statement = conn.prepare_cached("SELECT seq, head FROM cursors WHERE job_id = ?1")?;
     let cursor = |row: &rusqlite::Row<'_>| {
@@ -168,7 +166,7 @@ pub(crate) fn cursor(conn: &Connection, job_id: JobId) -> rusqlite::Result<Optio
     statement.query_row([job_id.as_bytes()], cursor).optional()
 }
 
-/// Writes what some frames changed of a job, the cursor with it, and how many bytes the job takes by now.
+/// Writes the rows that `delta` changed, with the job's cursor and its current size in bytes.
 pub(crate) fn write(
     conn: &Connection,
     job_id: JobId,
@@ -278,7 +276,7 @@ fn write_spending(conn: &Connection, job_id: JobId, hour: Timestamp, fold: &JobF
     Ok(())
 }
 
-/// Replaces one job's part of an hour's total.
+/// Replaces one job's contribution to an hourly total.
 fn change_total(
     conn: &Connection,
     hour: Timestamp,
@@ -311,7 +309,6 @@ fn put(conn: &Connection, sql: &str, job_id: JobId, position: u64, row: &str) ->
     Ok(())
 }
 
-/// One job.
 pub(crate) fn job(conn: &Connection, job_id: JobId) -> rusqlite::Result<Option<JobRow>> {
     let mut statement = conn.prepare_cached("SELECT row FROM jobs WHERE job_id = ?1")?;
     statement
@@ -319,9 +316,9 @@ pub(crate) fn job(conn: &Connection, job_id: JobId) -> rusqlite::Result<Option<J
         .optional()
 }
 
-/// Jobs that pass the filter, newest first: an id begins with the time at which it was made.
+/// Returns the jobs that match the filter, newest first. Job IDs sort by creation time.
 pub(crate) fn jobs(conn: &Connection, filter: &JobFilter, rows_max: usize) -> rusqlite::Result<Vec<JobRow>> {
-    // An index serves "equal" and "less than". It does not serve "equal, or no state is asked for".
+    // Vary the SQL, because an index can serve `=` and `<`, but not `status = ?2 OR ?2 IS NULL`.
     let of_state = match filter.state {
         Some(_) => "status = ?2",
         None => "?2 IS NULL",
@@ -350,7 +347,7 @@ pub(crate) fn jobs(conn: &Connection, filter: &JobFilter, rows_max: usize) -> ru
     statement.query_map(wanted, |row| parse(row, 0))?.collect()
 }
 
-/// The plan of a job, without a node where there is none yet.
+/// Returns a job's plan, or an empty one if there is none yet.
 pub(crate) fn plan(conn: &Connection, job_id: JobId) -> rusqlite::Result<Plan> {
     let mut statement = conn.prepare_cached("SELECT row FROM plans WHERE job_id = ?1")?;
     let plan = statement
@@ -359,22 +356,20 @@ pub(crate) fn plan(conn: &Connection, job_id: JobId) -> rusqlite::Result<Plan> {
     Ok(plan.unwrap_or_default())
 }
 
-/// Rows of a job, by their positions in its list.
+/// A job and a range of positions in one of its lists.
 pub(crate) type Part<'a> = (JobId, &'a Range<u64>);
 
-/// Positions as the engine counts them, which has no number above its integers.
+/// Converts a range to `SQLite`'s signed integers, saturating at their maximum.
 fn bounds(positions: &Range<u64>) -> [i64; 2] {
     [positions.start, positions.end].map(|position| i64::try_from(position).unwrap_or(i64::MAX))
 }
 
-/// Some tasks of a job.
 pub(crate) fn tasks(conn: &Connection, part: Part<'_>) -> rusqlite::Result<Vec<TaskRow>> {
     let sql =
         "SELECT row FROM tasks WHERE job_id = ?1 AND position >= ?2 AND position < ?3 ORDER BY position";
     rows_at(conn, sql, part)
 }
 
-/// Some steps of a job.
 pub(crate) fn steps(conn: &Connection, part: Part<'_>) -> rusqlite::Result<Vec<StepRow>> {
     let sql =
         "SELECT row FROM steps WHERE job_id = ?1 AND position >= ?2 AND position < ?3 ORDER BY position";
@@ -392,7 +387,7 @@ fn rows_at<T: DeserializeOwned>(
     rows.collect()
 }
 
-/// Some versions of a job's artifacts with their reviews.
+/// Returns the artifact versions in a range of positions, with their reviews.
 pub(crate) fn artifacts(
     conn: &Connection,
     (job_id, positions): Part<'_>,
@@ -420,7 +415,7 @@ pub(crate) fn artifacts(
     ))
 }
 
-/// The newest memo under a key.
+/// Returns the newest memo under `key`.
 pub(crate) fn memo(conn: &Connection, tenant: &TenantId, key: Digest) -> rusqlite::Result<Option<MemoEntry>> {
     let sql = "SELECT job_id, task_id, output, cost, score, at FROM memos WHERE tenant = ?1 AND key = ?2
                ORDER BY at DESC, job_id DESC, task_id DESC LIMIT 1";
@@ -445,7 +440,7 @@ pub(crate) fn memo(conn: &Connection, tenant: &TenantId, key: Digest) -> rusqlit
         .optional()
 }
 
-/// What the jobs of each tenant have spent since the start of an hour, without these jobs.
+/// Returns each tenant's spending since `since`, which is the start of an hour, excluding the jobs in `without`.
 pub(crate) fn spent(
     conn: &Connection,
     since: Timestamp,
@@ -466,12 +461,12 @@ pub(crate) fn spent(
         let sum = spent.entry(tenant).or_default();
         *sum = sum.plus(costs);
     }
-    // What was set aside may have been given back.
+    // A released reservation can leave a total of zero.
     spent.retain(|_, costs| !costs.is_zero());
     Ok(spent)
 }
 
-/// What a job has cost since the start of an hour.
+/// Returns a job's hourly costs since `since`, which is the start of an hour.
 pub(crate) fn costs(
     conn: &Connection,
     job_id: JobId,
@@ -486,14 +481,15 @@ pub(crate) fn costs(
     rows.collect()
 }
 
-/// A tenant and what was spent for it, from the first two columns.
+/// Parses a tenant and its costs from the first two columns.
 pub(crate) fn tenant_costs(row: &rusqlite::Row<'_>) -> rusqlite::Result<(TenantId, Costs)> {
     let tenant = TenantId::try_from(row.get::<_, String>(0)?);
     let tenant = tenant.map_err(|error| unreadable(0, Box::new(error)))?;
     Ok((tenant, parse(row, 1)?))
 }
 
-/// How many jobs have not ended. Left to itself, the engine would look up each of them.
+/// Counts the unfinished jobs, other than child jobs. The query names its index, because `SQLite` would otherwise look
+/// up each job's row.
 pub(crate) fn open_jobs(conn: &Connection) -> rusqlite::Result<OpenJobs> {
     let sql = "SELECT tenant, reason, count(*) FROM jobs INDEXED BY open_jobs
                WHERE status IN ('running', 'paused') AND substr(job_id, 7, 4) <> CAST('chld' AS BLOB) GROUP BY tenant, reason";
@@ -509,7 +505,7 @@ pub(crate) fn open_jobs(conn: &Connection) -> rusqlite::Result<OpenJobs> {
     rows.collect()
 }
 
-/// About how many bytes each job of a tenant takes.
+/// Returns the approximate size in bytes of each job of a tenant.
 pub(crate) fn sizes(conn: &Connection, tenant: &TenantId) -> rusqlite::Result<BTreeMap<JobId, u64>> {
     let mut statement = conn.prepare_cached("SELECT job_id, bytes FROM jobs WHERE tenant = ?1")?;
     let rows = statement.query_map([tenant.as_str()], |row| {
@@ -518,19 +514,19 @@ pub(crate) fn sizes(conn: &Connection, tenant: &TenantId) -> rusqlite::Result<BT
     rows.collect()
 }
 
-/// The sum of these sizes, and their number.
+/// Returns the total size of a tenant's jobs, and their number.
 pub(crate) fn total_size(conn: &Connection, tenant: &TenantId) -> rusqlite::Result<(u64, u64)> {
     conn.prepare_cached("SELECT coalesce(sum(bytes), 0), count(*) FROM jobs WHERE tenant = ?1")?
         .query_row([tenant.as_str()], |row| row.try_into())
 }
 
-/// The tenants that have jobs.
+/// Returns the tenants that have jobs.
 pub(crate) fn tenants(conn: &Connection) -> rusqlite::Result<BTreeSet<TenantId>> {
     let mut statement = conn.prepare_cached("SELECT json_quote(tenant) FROM jobs GROUP BY tenant")?;
     statement.query_map([], |row| parse(row, 0))?.collect()
 }
 
-/// A value as it stands in a column.
+/// Serializes a value for a JSON column.
 pub(crate) fn json<T: Serialize>(value: &T) -> rusqlite::Result<String> {
     serde_json::to_string(value).map_err(|error| rusqlite::Error::ToSqlConversionFailure(Box::new(error)))
 }

@@ -1,11 +1,13 @@
-//! The writer: one thread, one connection, and many appends in one commit.
+//! The journal writer: one thread with one connection, which commits appends in groups.
 //!
-//! A caller that appends encodes and compresses on its own thread, puts the result into a bounded queue and waits. The
-//! writer drains what is queued into one transaction, commits it with one sync, and answers only then; while it syncs,
-//! the next group gathers by itself, so no timer is needed. Fence and order are checked against the head that this
-//! thread holds and once more by the UPDATE of the lease row in the same transaction. A refused append changes nothing
-//! for the others of its group. A failed write, commit, checkpoint or sync ends the thread for good: everybody who waits
-//! hears that the outcome is unknown, and nothing is acknowledged after it. So does a journal that was deleted.
+//! A caller encodes and compresses its append on its own thread, puts the result into a bounded queue and waits. The
+//! writer drains the queue into one transaction, commits it with one sync, and only then replies. The next group
+//! accumulates during the sync, so no timer is needed.
+//!
+//! Epoch and sequence number are checked against the head that this thread caches, and again by the `UPDATE` of the
+//! lease row in the same transaction. A rejected append does not affect the others in its group. A failed write,
+//! commit, checkpoint or sync stops the thread permanently, as does a deleted journal. All waiting callers are then
+//! notified that the outcome is unknown, and nothing further is acknowledged.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -37,71 +39,62 @@ use crate::tail::Appended;
 
 mod group;
 
-/// How long the writer is idle before it copies its log into the database.
+/// Idle time after which the writer checkpoints its log.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// Turns that the writer gives others while nothing comes and it expects more; some ten microseconds.
+/// Maximum number of consecutive yields while the writer expects more appends. They take some tens of microseconds.
 const GATHER_TURNS_MAX: u32 = 64;
 
-/// Jobs whose heads are kept in memory.
+/// Maximum number of cached journal heads.
 const KEPT_HEADS_MAX: usize = 4_096;
 
-/// Pages that a commit writes beside the rows: those of the lease rows and of the trees above them.
+/// Bytes that a commit writes in addition to its rows: the pages of the lease rows, and interior B-tree pages.
 const COMMIT_OVERHEAD_BYTES: u64 = 4 * 4096;
 
-/// The page at the end of a job's frames, which every commit that appends to it writes again.
+/// Bytes of the last page of a job's frames, which is rewritten by every commit that appends to the job.
 const JOB_OVERHEAD_BYTES: u64 = 4096;
 
 /// An append that is ready to be written.
 #[derive(Debug)]
 pub(crate) struct PreparedAppend {
-    /// What the chain covers beside the body.
     pub(crate) header: FrameHeader,
     /// The encoded events.
     pub(crate) body: Vec<u8>,
-    /// The events themselves, for readers in this process.
+    /// The decoded events, for readers in this process.
     pub(crate) events: Arc<[JobEvent]>,
-    /// Bodies that become durable with it.
+    /// Blobs that become durable with the frame.
     pub(crate) blobs: Vec<PreparedBlob>,
-    /// Outputs of other jobs that it takes over, and whose bodies must be there.
+    /// Outputs of other jobs that the append reuses, and whose blobs must exist.
     pub(crate) taken_over: Vec<Digest>,
 }
 
-/// What the writer is asked to do.
+/// An operation for the writer thread.
 #[derive(Debug)]
 pub(crate) enum Work {
-    /// Appends one frame.
     Append(PreparedAppend),
-    /// Gives a job to a new owner.
     TakeLease {
-        /// The job.
         job_id: JobId,
-        /// The new owner.
         holder: NodeId,
     },
-    /// Keeps a fold.
     PutSnapshot {
-        /// The job.
         job_id: JobId,
-        /// The fold.
         snapshot: Snapshot,
     },
-    /// Removes a job, which no reader finds any more.
+    /// Removes a job, which hides it from all readers.
     Remove {
-        /// The job.
         job_id: JobId,
-        /// Its last frame, as the caller knows it.
+        /// The expected sequence number of the job's last frame.
         last_seq: u64,
-        /// What it has cost since budgets count.
+        /// The job's costs that budgets still count.
         costs: Vec<HourlyCosts>,
     },
     /// Records costs that belong to no job.
     Book(HourlyCosts),
-    /// Gives back a part of what removed jobs have held.
+    /// Deletes one batch of the data of removed jobs.
     Sweep(Piece),
-    /// Writes nothing, and shows that the writer gets to it.
+    /// Writes nothing. Its completion shows that all earlier operations are done.
     Probe,
-    /// Clears the file of what was removed, after the commit.
+    /// Erases deleted data from the file, after the commit.
     Scrub(Scrub),
 }
 
@@ -122,12 +115,10 @@ impl Work {
     }
 }
 
-/// What came of it.
+/// The result of a write that has become durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Written {
-    /// It is durable.
     Done,
-    /// The lease is durable.
     Leased(Lease),
 }
 
@@ -139,7 +130,7 @@ struct Command {
     reply: oneshot::Sender<Answer>,
 }
 
-/// The way into the writer's queue.
+/// The sending side of the writer's queue.
 pub(crate) struct WriterHandle {
     queue: RwLock<Option<SyncSender<Command>>>,
     gauge: Arc<QueueGauge>,
@@ -148,7 +139,7 @@ pub(crate) struct WriterHandle {
     queue_bytes_max: usize,
 }
 
-/// How much waits in the queue.
+/// The current size of the writer's queue.
 #[derive(Debug, Default)]
 struct QueueGauge {
     bytes: AtomicUsize,
@@ -172,12 +163,13 @@ impl QueueGauge {
 }
 
 impl WriterHandle {
-    /// Queues some work and waits until it is durable or refused. A full queue refuses at once.
+    /// Queues an operation and waits until it is durable or rejected. Fails immediately if the queue is full.
     pub(crate) async fn submit(&self, work: Work) -> Answer {
         self.enqueue(work)?.await
     }
 
-    /// Queues some work; what it answers with waits until that is durable or refused. A full queue refuses at once.
+    /// Queues an operation, and returns a future that resolves once it is durable or rejected. Fails immediately if the
+    /// queue is full.
     pub(crate) fn enqueue(
         &self,
         work: Work,
@@ -187,7 +179,7 @@ impl WriterHandle {
         Ok(async move { reply.await.unwrap_or_else(|_| Err(health.gone())) })
     }
 
-    /// Lets the writer finish what is queued and end.
+    /// Closes the queue. The writer finishes the queued operations and exits.
     pub(crate) fn close(&self) {
         self.queue.write().unwrap_or_else(PoisonError::into_inner).take();
     }
@@ -199,7 +191,7 @@ impl WriterHandle {
         let (reply, answer) = oneshot::channel();
         let bytes = work.bytes();
         let waiting = self.gauge.enter(bytes);
-        // A single append above the bound still passes an empty queue, or it could never be written.
+        // An empty queue accepts even an append above the limit, which could otherwise never be written.
         let is_full = waiting > 0 && waiting + bytes > self.queue_bytes_max;
         let sent = if is_full {
             Err(self.busy())
@@ -228,7 +220,7 @@ impl WriterHandle {
     }
 }
 
-/// The thread's own state.
+/// The state of the writer thread.
 pub(crate) struct Writer {
     conn: Connection,
     journal: OpenFile,
@@ -239,26 +231,24 @@ pub(crate) struct Writer {
     clock: Arc<dyn Clock>,
     options: StoreOptions,
     heads: HashMap<JobId, LeaseRow>,
-    /// Whether a job was removed in the life of this process, or before and not to its end: bodies may go then.
+    /// Whether blobs may be deleted, because this process has removed a job or an earlier removal is not fully swept.
     has_removed: bool,
-    /// A command that did not fit the last group.
+    /// A command that did not fit in the previous group.
     next: Option<Command>,
     last_group: usize,
     log_bytes: u64,
 }
 
-/// What the writer shares with the rest of the store.
+/// The writer's dependencies, shared with the rest of the store.
 pub(crate) struct WriterPorts {
-    /// Stops the store after a failure.
     pub(crate) health: Arc<Health>,
-    /// Hears what is durable.
+    /// Notified of durable frames.
     pub(crate) inbox: Arc<Inbox>,
-    /// Times commits.
     pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl Writer {
-    /// Opens the journal, and makes its tables where there are none.
+    /// Opens the journal, and creates or migrates its tables if necessary.
     pub(crate) fn open(
         dir: &Path,
         options: StoreOptions,
@@ -296,14 +286,14 @@ impl Writer {
         Ok((writer, handle))
     }
 
-    /// Works until the queue is closed or a write fails. Gives its connection back, to be closed after all others:
-    /// the last one to go takes the log's file with it.
+    /// Runs until the queue is closed or a write fails. Returns the connection so that it can be closed after all
+    /// others, because the last one to close deletes the log file.
     pub(crate) fn run(mut self) -> Connection {
         let ended = self.work();
         self.inbox.close();
         if ended.is_err() {
-            // Closing would copy the log into the database, over a disk that has just failed, and delete the log that
-            // still holds every acknowledged frame.
+            // Closing would checkpoint onto a disk that has just failed, and delete the log that still holds every
+            // acknowledged frame.
             let kept = rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
             let _ = self.conn.set_db_config(kept, true);
         }
@@ -312,7 +302,7 @@ impl Writer {
 
     fn work(&mut self) -> Result<(), Stopped> {
         while let Some(group) = self.next_group()? {
-            // The store may also have been stopped from outside, by a blob that could not be synced.
+            // The store may also have been stopped by another thread that failed to sync a blob.
             self.health.check().map_err(|_| Stopped)?;
             self.write(group)?;
             if self.log_bytes >= self.options.checkpoint_bytes {
@@ -322,7 +312,7 @@ impl Writer {
         self.checkpoint("TRUNCATE")
     }
 
-    /// Waits for some work and takes what else is there, up to the bounds of one commit.
+    /// Waits for a command, and groups it with other queued ones up to the limits of one commit.
     fn next_group(&mut self) -> Result<Option<Vec<Command>>, Stopped> {
         let first = match self.next.take() {
             Some(command) => command,
@@ -339,11 +329,12 @@ impl Writer {
         Ok(Some(group))
     }
 
-    /// Takes what is queued behind the first command, up to the bounds of one commit.
+    /// Collects the commands queued after `first`, up to the limits of one commit.
     ///
-    /// A caller that was answered by the last commit is likely to come again at once. So a group that is still smaller than
-    /// the last one gives them a moment, without a timer: as long as they keep coming, and a few turns more. Otherwise
-    /// the first to come back would be synced alone, and everybody else behind it.
+    /// Callers that the last commit acknowledged are likely to append again immediately. So while the group is smaller
+    /// than the previous one, the writer waits briefly without a timer: as long as commands keep arriving, and for a
+    /// few more yields. Otherwise the first caller to return would be synced alone, and all others would wait for that
+    /// sync.
     fn gather(&mut self, first: Command) -> Vec<Command> {
         let mut bytes = first.bytes;
         let mut group = vec![first];
@@ -380,7 +371,7 @@ impl Writer {
         }
     }
 
-    /// Uses the time in which nothing comes.
+    /// Checks that the journal still exists, and checkpoints the log if it has grown.
     fn rest(&mut self) -> Result<(), Stopped> {
         self.journal.check().map_err(|failure| {
             self.health.stop(failure);
@@ -392,7 +383,7 @@ impl Writer {
         }
     }
 
-    /// Writes a group in one transaction and answers once that is durable.
+    /// Writes a group in one transaction, and replies once it is durable.
     fn write(&mut self, group: Vec<Command>) -> Result<(), Stopped> {
         let size = group.len();
         let mut replies = Vec::with_capacity(size);
@@ -409,7 +400,7 @@ impl Writer {
         match self.commit(works) {
             Ok((answers, report)) => {
                 self.log_bytes += report.log_bytes();
-                // Before the answers, so that a caller who hears of a frame also finds it in the tables.
+                // Publish before replying, so that a caller also finds its acknowledged frame in the projections.
                 self.publish(&report);
                 report.count(size);
                 for ((reply, scrub), answer) in replies.into_iter().zip(answers) {
@@ -417,7 +408,7 @@ impl Writer {
                         Some(depth) => self.scrub(depth)?.and(answer),
                         None => answer,
                     };
-                    // A caller that went away finds the frame in the journal.
+                    // A failed send is ignored: a caller that has stopped waiting can find the frame in the journal.
                     let _ = reply.send(answer);
                 }
                 Ok(())
@@ -464,7 +455,7 @@ impl Writer {
         let began = self.clock.mono();
         tx.commit().map_err(|error| write_failure(&error))?;
         ::metrics::histogram!(metrics::COMMIT).record(self.clock.mono().saturating_sub(began).as_secs_f64());
-        // Before anything is acknowledged: the next process reads what is at the path.
+        // Check before acknowledging anything, because the next process will read whichever file is at the path.
         self.journal.check()?;
         Ok((gate.synced(), report))
     }
@@ -485,7 +476,7 @@ impl Writer {
             self.health.stop(write_failure(&error));
             Stopped
         })?;
-        // Where a reader held a part back, the rest is tried again after a quarter of the usual distance.
+        // If a reader blocked part of the checkpoint, retry after a quarter of the normal interval.
         self.log_bytes = if is_whole {
             0
         } else {
@@ -495,33 +486,32 @@ impl Writer {
     }
 }
 
-/// Whether a group of this size still waits for more, after these turns in which nothing came.
+/// Whether a group of this size should wait for more commands, after `turns` yields without any.
 const fn expects_more(size: usize, last_size: usize, turns: u32) -> bool {
     size < last_size && turns < GATHER_TURNS_MAX
 }
 
-/// The writer is done for; the health says why.
+/// The writer has stopped. The cause is recorded in the store's health.
 struct Stopped;
 
-/// What a group brought.
+/// A summary of the writes of one group.
 #[derive(Debug, Default)]
 struct Report {
     jobs: Vec<JobId>,
     appended: Vec<Appended>,
-    /// Whether it has removed a job.
     has_removed: bool,
     frames: u64,
     refused: u64,
     frame_bytes: u64,
     blob_bytes: u64,
-    /// What removals have added to the log.
+    /// Bytes that sweeping added to the write-ahead log.
     removal_bytes: u64,
-    /// The files of new rows; dropped with the report, when these are durable.
+    /// Guards for the files of new blobs. They are dropped with the report, once the rows are durable.
     files: Vec<FileHold>,
 }
 
 impl Report {
-    /// About what the group added to the write-ahead log.
+    /// Estimates the bytes that the group added to the write-ahead log.
     fn log_bytes(&self) -> u64 {
         let jobs = self.jobs.len() as u64 * JOB_OVERHEAD_BYTES;
         self.frame_bytes + self.blob_bytes + self.removal_bytes + jobs + COMMIT_OVERHEAD_BYTES

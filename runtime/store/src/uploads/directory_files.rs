@@ -23,7 +23,6 @@ use crate::sqlite::failure::{io_failure, stopped};
 pub struct DirectoryFiles(Arc<UploadFolder>);
 
 impl DirectoryFiles {
-    /// Wraps the uploads of a directory.
     pub const fn new(folder: Arc<UploadFolder>) -> Self {
         Self(folder)
     }
@@ -40,7 +39,7 @@ impl DirectoryFiles {
         })
     }
 
-    /// Returns the path at which an item is stored if it exists.
+    /// Returns the path of an item, which may not exist.
     pub fn path(&self, key: &FileKey) -> PathBuf {
         self.0.path(key)
     }
@@ -145,13 +144,13 @@ impl UploadFolder {
         };
         removed.map_err(|error| io_failure(&path, &error))?;
         drop(finding);
-        // The sizes of a tenant that sends nothing more would otherwise stay in memory.
+        // Drop cached sizes that are not in use, or those for inactive tenants would stay in memory forever.
         let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
         sizes.retain(|_, of_tenant| Arc::strong_count(of_tenant) > 1);
         Ok(true)
     }
 
-    /// Returns the digest that the name of an upload's directory spells.
+    /// Parses the digest from the name of an upload's directory.
     pub fn digest_of(name: &std::ffi::OsStr) -> Option<Digest> {
         format!("b3:{}", name.to_str()?).parse().ok()
     }
@@ -161,7 +160,7 @@ impl UploadFolder {
 fn touch_file(path: &Path) -> bool {
     let _finding = FINDING.lock().unwrap_or_else(PoisonError::into_inner);
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(SystemClock::new().now().0);
-    // If the time cannot be set, the earlier use counts.
+    // If the time cannot be set, the previous time of use remains.
     let _ = File::open(path).and_then(|file| file.set_modified(now));
     path.is_file()
 }
@@ -174,7 +173,7 @@ fn used_at(path: &Path) -> Option<Timestamp> {
     since.as_millis().try_into().ok().map(Timestamp)
 }
 
-/// Returns the entries of a directory, and none if there is no directory at this path.
+/// Lists a directory. Returns no entries if there is no directory at this path.
 pub(super) fn entries(directory: &Path) -> Result<Vec<PathBuf>, StoreError> {
     let entries = match fs::read_dir(directory) {
         Err(error)

@@ -1,13 +1,13 @@
-//! Where a quotation may begin and end: between words and numbers, never inside of one.
+//! Boundaries of quotations, which may start and end between words and numbers but never inside one.
 //!
-//! "Safe for ants" is not said by "unsafe for ants", nor "5 kg" by "0.5 kg". What joins the parts of a word or a number is
-//! judged by what stands on both of its sides: the full stop in `1.5` is a part of the number, the one that ends a
-//! sentence is not. One rule serves both ends, so that what is a whole here is a whole for the critic too.
+//! "Safe for ants" must not match within "unsafe for ants", nor "5 kg" within "0.5 kg". Whether punctuation joins two
+//! parts depends on both of its neighbors: the period in `1.5` is part of the number, while one that ends a sentence is
+//! not. The same rule applies at both ends, so the search and the critic agree on the boundaries.
 
 use crate::fold::{BROKEN, Sign, is_part_of_letter, is_part_of_word};
 use crate::script;
 
-/// Whether a cut before the sign of this number would part a letter, a word or a number.
+/// Whether a boundary before index `at` would split a letter, word or number.
 pub(super) fn parts(signs: &[Sign], at: usize) -> bool {
     let Some((before, after)) = at
         .checked_sub(1)
@@ -34,13 +34,13 @@ fn is_spaced_word(letter: char) -> bool {
     is_part_of_word(letter) && !script::is_unspaced(letter)
 }
 
-/// What stands on both sides of a sign.
+/// Returns the characters before and after index `at`.
 fn around(signs: &[Sign], at: usize) -> Option<(char, char)> {
     let before = signs.get(at.checked_sub(1)?)?;
     Some((before.letter, signs.get(at + 1)?.letter))
 }
 
-/// Whether this sign makes one word or number of what stands on its sides.
+/// Whether the character at `at` joins its neighbors into one word or number.
 fn joins(signs: &[Sign], at: usize) -> bool {
     let Some((before, after)) = around(signs, at) else {
         return false;
@@ -53,8 +53,8 @@ fn joins(signs: &[Sign], at: usize) -> bool {
     }
 }
 
-/// Whether this sign belongs to what stands before it alone: "20" is not said by "20%", nor "can" by "can't". What
-/// follows an apostrophe may be a word, as in French.
+/// Whether the character at `at` attaches only to the preceding text: "20" must not match within "20%", nor "can"
+/// within "can't". The text after an apostrophe may be a separate word, as in French.
 fn ends(signs: &[Sign], at: usize) -> bool {
     let before = at.checked_sub(1).map_or(' ', |last| signs[last].letter);
     match signs[at].letter {
@@ -64,7 +64,7 @@ fn ends(signs: &[Sign], at: usize) -> bool {
     }
 }
 
-/// Whether this sign belongs to the number behind it alone: a minus, or the point of `.5`.
+/// Whether the character at `at` attaches only to the following number: a minus sign, or the point of `.5`.
 fn leads(signs: &[Sign], at: usize) -> bool {
     let sign = signs[at];
     let before = at.checked_sub(1).map_or(' ', |last| signs[last].letter);

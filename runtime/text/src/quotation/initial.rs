@@ -1,4 +1,4 @@
-//! The first letter of a quotation in the other case.
+//! Case variants of a quotation's first letter.
 
 use crate::fold::Sign;
 

@@ -1,35 +1,32 @@
-//! What a text says where its letters are written as others: in JSON, in addresses, in pages, in the words of a shell, and
-//! in lines that were wrapped.
+//! Undoes JSON, URL, HTML and shell escapes and line wrapping, so that secrets can be found in encoded text.
 //!
-//! A list of everything that encoders make of a value has no end: each chooses by itself which letters it changes. So the
-//! text is read, and not the value written. [`Reading`] knows where in the text each of its letters stands.
+//! The encodings of a secret cannot be enumerated, because each encoder chooses which characters to escape. So the text
+//! is decoded instead. [`Reading`] maps each decoded byte back to its range in the text.
 
 use std::ops::Range;
 
-/// Longest name of a letter in a page, such as `&#x1F600;`.
+/// Maximum length of an HTML entity, such as `&#x1F600;`.
 const ENTITY_BYTES: usize = 10;
 
-/// A text as it is read.
+/// A text with its escapes decoded, and a mapping back to the original.
 #[derive(Debug, Default)]
 pub(super) struct Reading {
-    /// What it says.
     pub(super) letters: Vec<u8>,
-    /// What stands otherwise in the text, in order.
+    /// The decoded escapes, in order.
     signs: Vec<Sign>,
 }
 
-/// Some letters that are written as others.
+/// One escape sequence, or a run of removed characters.
 #[derive(Debug)]
 struct Sign {
-    /// Where they stand in what is read; empty where nothing is read.
+    /// The range in the decoded bytes. Empty for removed characters.
     read: Range<usize>,
-    /// Where they stand in the text.
     written: Range<usize>,
 }
 
 impl Reading {
-    /// Reads a text; nothing where all letters stand for themselves. `sign` takes in what the beginning of a text stands
-    /// for, and answers with its length there.
+    /// Decodes `text`, or returns `None` if it has no escapes. If its input starts with an escape, `sign` appends the
+    /// decoded bytes and returns the escape's length.
     fn new(text: &[u8], sign: impl Fn(&[u8], &mut Vec<u8>) -> Option<usize>) -> Option<Self> {
         let mut reading = Self::default();
         let mut at = 0;
@@ -49,7 +46,7 @@ impl Reading {
         (!reading.signs.is_empty()).then_some(reading)
     }
 
-    /// Where in the text some letters stand that were read, of which there is at least one.
+    /// Maps a non-empty range of decoded bytes to its range in the original text.
     pub(super) fn place(&self, read: &Range<usize>) -> Range<usize> {
         self.place_of(read.start).start..self.place_of(read.end - 1).end
     }
@@ -68,15 +65,15 @@ impl Reading {
     }
 }
 
-/// Reads signs for letters: `\n`, `\"`, `\u00f6`, `\xf6` and `\366` as in JSON and most languages, `%F6` as in addresses,
-/// `&quot;` and `&#34;` as in pages. What they stand for may hold signs again.
+/// Decodes one level of escapes: `\n`, `\"`, `\u00f6`, `\xf6` and `\366` as in JSON and most languages, `%F6` as in
+/// URLs, and `&quot;` and `&#34;` as in HTML. The result may contain further escapes.
 pub(super) fn signs(text: &[u8]) -> Option<Reading> {
     memchr::memchr3(b'\\', b'%', b'&', text)?;
     Reading::new(text, sign)
 }
 
-/// Reads letters and digits alone. Whatever wraps a text, puts it into groups or quotation marks or doubles these marks, adds
-/// nothing but other signs.
+/// Removes all ASCII characters other than letters and digits. This undoes line wrapping, grouping, quoting and doubled
+/// quotation marks, which add only such characters.
 pub(super) fn bare(text: &[u8]) -> Option<Reading> {
     let is_other = |sign: &&u8| sign.is_ascii() && !sign.is_ascii_alphanumeric();
     Reading::new(text, |rest, _| {
@@ -120,7 +117,7 @@ fn sign(text: &[u8], letters: &mut Vec<u8>) -> Option<usize> {
     }
 }
 
-/// The letter that `\u` with four digits stands for. Letters beyond the first 65536 are written as two such signs.
+/// Decodes a `\u` escape with four digits, or a surrogate pair of two such escapes.
 fn unicode(text: &[u8]) -> Option<char> {
     let unit = |sign: &[u8]| match sign {
         [b'\\', b'u', digits @ ..] => u16::try_from(number(digits.get(..4)?, 16)?).ok(),

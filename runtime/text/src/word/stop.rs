@@ -1,21 +1,20 @@
-//! Function words: they hold sentences together and say nothing about their subject.
+//! Stop word lists: function words that carry no information about a text's subject.
 //!
-//! One list a language, and each also tells its language: a text is taken to be in the one whose function words it has
-//! most of.
+//! The lists also serve for language detection: a text is assigned the language with the most stop words in it.
 
 use rust_stemmers::Algorithm;
 
-/// A language that is known by its function words.
+/// The stemming algorithm and word lists of one language.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Known {
     pub(super) algorithm: Algorithm,
-    /// Separated by white space, in lower case.
+    /// Lowercase stop words, separated by white space.
     pub(super) stop: &'static str,
-    /// Words of questions that are weak evidence for what is asked.
+    /// Words so common in questions that they are only weak evidence of relevance.
     pub(super) weak: &'static str,
 }
 
-/// The languages; the first one is taken where nothing speaks for another.
+/// The supported languages. The first is the default.
 pub(super) const LANGUAGES: &[Known] = &[
     Known {
         algorithm: Algorithm::English,
@@ -149,7 +148,7 @@ const RUSSIAN: &str = "без более бы был была были было 
 const RUSSIAN_WEAK: &str = "использует работает делает означает важно объясни опиши документ документы текст книга файл вопрос \
     ответ пример примеры часть";
 
-/// Question words and particles of Chinese and Japanese, which part what is asked about; longer ones first.
+/// Chinese and Japanese question words and particles, at which text is split. Longer ones come first.
 pub(super) const UNSPACED: &[&str] = &[
     "\u{4e3a}\u{4ec0}\u{4e48}",
     "\u{70ba}\u{4ec0}\u{9ebc}",

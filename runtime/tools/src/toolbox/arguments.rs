@@ -1,4 +1,4 @@
-//! Arguments of tools: a JSON Schema from their type, and a check that tells a model what to mend.
+//! Tool argument schemas, generated from Rust types, and validation with error messages for the model.
 
 use std::sync::OnceLock;
 
@@ -8,10 +8,10 @@ use schemars::generate::SchemaSettings;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Most flaws that are told at once; more would bury the first.
+/// Maximum number of violations that are reported at once. More would bury the first.
 const FLAWS_MAX: usize = 4;
 
-/// Longest description of one flaw, in characters; the checker repeats the value that it refuses.
+/// Each violation's message is truncated to this length, because the validator includes the rejected value.
 const FLAW_CHARS_MAX: usize = 200;
 
 /// The schema of a tool's arguments, compiled on first use.
@@ -21,7 +21,7 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    /// The arguments that this type describes.
+    /// Generates the schema for `T`.
     pub(super) fn of<T: JsonSchema>() -> Self {
         let settings = SchemaSettings::draft2020_12().with(|settings| {
             settings.inline_subschemas = true;
@@ -37,12 +37,11 @@ impl Arguments {
         }
     }
 
-    /// The schema, for a model.
     pub(super) fn schema(&self) -> &Value {
         &self.schema
     }
 
-    /// Checks what a model gave and takes it apart.
+    /// Validates and deserializes a model's arguments.
     pub(super) fn take<T: DeserializeOwned>(&self, given: &Value) -> Result<T, String> {
         let compile =
             || jsonschema::validator_for(&self.schema).expect("a generated schema is a valid schema");
@@ -53,7 +52,7 @@ impl Arguments {
     }
 }
 
-/// What is wrong with a value; nothing where it fits.
+/// Describes the schema violations of a value, or returns `None` if it is valid.
 pub(super) fn flaws(validator: &Validator, given: &Value) -> Option<String> {
     let errors = validator.iter_errors(given).take(FLAWS_MAX);
     let flaws: Vec<String> = errors

@@ -1,4 +1,5 @@
-//! The tools of a conversation's turn. The conversation applies their recorded calls.
+//! Tools for a conversation's turn. They only acknowledge a call, and the conversation applies the recorded calls
+//! later.
 
 use anthill_contracts::job::conversation::{
     DEFERRED, REMEMBER, REMIND, Remember, Remind, SEND_MESSAGE, SendMessage,

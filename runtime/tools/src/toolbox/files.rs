@@ -1,4 +1,4 @@
-//! `list_files` and `read_file`: looking around in the inputs and reading them as they are.
+//! The `list_files` and `read_file` tools, which list a job's documents and read their raw content.
 
 use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage};
 use anthill_contracts::ports::sources::Document;
@@ -11,7 +11,7 @@ use super::Work;
 use super::output::{Capped, Room};
 use super::views::View;
 
-/// Most bytes of a file that one call returns.
+/// Maximum number of bytes that one `read_file` call returns.
 pub const READ_BYTES_MAX: u64 = 16 * 1024;
 
 /// Arguments of `list_files`.
@@ -124,7 +124,7 @@ impl ReadFile {
         let start = shown.start;
         let end = shown.end;
         let all = document.bytes;
-        // A range that starts below a table's header needs it.
+        // If the range starts below a table's header, include the header.
         let header = passages.first().and_then(|first| first.structure.header.as_ref());
         let header = header.map_or_else(String::new, |header| format!("[table header: {header}]\n"));
         let mut text = format!(
@@ -155,7 +155,7 @@ impl ReadFile {
     }
 }
 
-/// A range of a file as text, narrowed so that it cuts no letter.
+/// The text of a file range, narrowed to character boundaries.
 #[derive(Debug, PartialEq, Eq)]
 struct Shown {
     text: String,
@@ -172,7 +172,7 @@ fn decode(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
     let whole = &bytes[skipped..];
     let text = match std::str::from_utf8(whole) {
         Ok(text) => text,
-        // A letter that begins at the end and is cut is left to the next call.
+        // An incomplete character at the end is left for the next call.
         Err(error) if error.error_len().is_none() => {
             std::str::from_utf8(&whole[..error.valid_up_to()]).ok()?
         }
@@ -186,12 +186,12 @@ fn decode(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
     })
 }
 
-/// Longest character of any encoding, in bytes.
+/// Maximum size of one character in any supported encoding.
 pub(super) const CHARACTER_BYTES_MAX: usize = 4;
 
-/// The same for encodings in which a character does not tell where it begins: without the fewest bytes at both ends
-/// that leave text. Offsets that were returned before are borders of characters, so nothing is cut at the start of
-/// those.
+/// Decodes a range in an encoding that is not self-synchronizing, dropping the fewest bytes at each end that leave
+/// valid text. Offsets from earlier calls are character boundaries, so a range that starts at one loses nothing at its
+/// start.
 fn decode_other(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
     let cuts =
         (0..CHARACTER_BYTES_MAX).flat_map(|head| (0..CHARACTER_BYTES_MAX).map(move |tail| (head, tail)));
@@ -209,7 +209,7 @@ fn decode_other(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
     None
 }
 
-/// The passages that stand entirely in what is shown.
+/// Returns the passages that are entirely within the range.
 fn passages(view: &View, document: &Document, shown: &Shown) -> Result<Vec<Passage>, String> {
     let slice = DocumentSlice {
         path: document.path.clone(),

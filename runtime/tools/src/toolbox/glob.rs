@@ -1,4 +1,4 @@
-//! `glob`: the job's documents whose paths match a pattern.
+//! The `glob` tool, which lists the job's documents whose paths match a pattern.
 
 use anthill_contracts::ports::sources::{Document, Listing};
 use anthill_contracts::ports::tool::ToolOutput;
@@ -75,7 +75,7 @@ pub(super) fn select<'a>(
     Ok(selected.map(|(document, _)| document).collect())
 }
 
-/// Returns a path relative to a directory, or the path itself if it is `root`.
+/// Returns `path` relative to `root`, or unchanged if it equals `root`.
 fn below<'a>(path: &'a str, root: &str) -> Option<&'a str> {
     if matches!(root, "" | ".") || path == root {
         return Some(path);

@@ -1,7 +1,7 @@
-//! `grep`: the lines of the job's documents that match a regular expression.
+//! The `grep` tool, which finds the lines of the job's documents that match a regular expression.
 //!
-//! Unlike `search`, it reads files as they are stored, so it finds code and markup too. Files are read in blocks, and the
-//! regex engine runs in linear time.
+//! Unlike `search`, it reads files as they are stored, so it finds code and markup too. Files are read in blocks, and
+//! the regex engine runs in linear time.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -58,12 +58,12 @@ pub(super) struct Grep {
 /// One line of a document, without its line ending.
 struct Line<'a> {
     number: u64,
-    /// Offset of its first byte in the file.
+    /// The file offset of the line's first byte.
     start: u64,
     text: &'a str,
 }
 
-/// The output of a call in progress.
+/// The state and output of a `grep` call in progress.
 struct Matches<'a> {
     arguments: &'a Grep,
     regex: Regex,
@@ -107,7 +107,7 @@ impl Work for Grep {
 }
 
 impl Grep {
-    /// Compiles the pattern. One that is not a regular expression, such as `total(`, is searched for literally.
+    /// Compiles the pattern. An invalid regular expression, such as `total(`, is searched for literally.
     fn compile(&self, output: &mut Capped) -> Result<Regex, String> {
         let build = |pattern: &str| {
             RegexBuilder::new(pattern)
@@ -220,7 +220,7 @@ fn each_line(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Reads a non-empty block, without the character that its end may cut.
+/// Reads a non-empty block, dropping an incomplete character at its end.
 fn read_block(sources: &dyn Sources, document: &Document, start: u64) -> Result<Decoded, String> {
     let bytes = sources.bytes(&document.path, start, BLOCK_BYTES.min(document.bytes - start));
     let bytes = bytes.map_err(|error| error.to_string())?;

@@ -1,8 +1,8 @@
-//! The search index of a job's inputs: hashes of words and places of passages, not their text; what is shown is read
-//! again from the files.
+//! The search index of a job's inputs. It stores term hashes and passage offsets, and rereads the text of results from
+//! the files.
 //!
-//! It covers the first [`INDEX_BYTES_MAX`] bytes of text, in the order of the listing, and says so where there is more.
-//! An index on disk (tantivy) was rejected: jobs are short and their inputs are known in full.
+//! It covers the first [`INDEX_BYTES_MAX`] bytes of text, in listing order, and results mention if there is more. An
+//! on-disk index such as tantivy is not used, because jobs are short and their inputs are known in full.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use anthill_contracts::ports::sources::{Document, Listing, SourceError, Sources}
 use anthill_text::word::Language;
 use bm25::{Embedder, EmbedderBuilder, Embedding, Scorer, Tokenizer};
 
-/// Most text that one job's index covers, in bytes.
+/// Maximum amount of text in one job's index.
 pub const INDEX_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// How much text is looked at to tell its language, of a passage and in all, in bytes.
+/// Bytes that are sampled from each passage for language detection.
 const SAMPLE_PASSAGE_BYTES: usize = 400;
 const SAMPLE_BYTES: usize = 16 * 1024;
 
-/// The index of one job's inputs.
+/// A BM25 index of one job's inputs.
 pub(super) struct Index {
     listing: Arc<Listing>,
     places: Vec<IndexedPassage>,
     embedder: Embedder<u32, Words>,
     scorer: Scorer<u32>,
-    /// How many documents are covered from their first to their last passage.
+    /// Number of documents that are fully indexed.
     documents_covered: usize,
 }
 
-/// Where an indexed passage stands.
+/// The location of an indexed passage.
 struct IndexedPassage {
     document: usize,
     start: u64,
@@ -64,14 +64,14 @@ impl Index {
         })
     }
 
-    /// The numbers of the best passages, best first; equals in the order of the listing.
+    /// Returns the ids of the best passages, best first. Ties are in listing order.
     pub(super) fn search(&self, query: &str, limit: usize) -> Vec<u32> {
         let mut found = self.scorer.matches(&once_each(self.embedder.embed(query)));
         found.sort_by(|one, other| other.score.total_cmp(&one.score).then(one.id.cmp(&other.id)));
         found.into_iter().take(limit).map(|hit| hit.id).collect()
     }
 
-    /// Reads an indexed passage again.
+    /// Rereads an indexed passage from its file.
     pub(super) fn passage(&self, sources: &dyn Sources, number: u32) -> Result<Passage, SourceError> {
         let place = &self.places[number as usize];
         let document = &self.listing.documents[place.document];
@@ -106,7 +106,7 @@ impl Index {
     }
 }
 
-/// The passages that are to be indexed, with the words of their headings.
+/// The passages to index, each with its heading and table header.
 #[derive(Default)]
 struct Gathered {
     places: Vec<IndexedPassage>,
@@ -115,7 +115,7 @@ struct Gathered {
 }
 
 impl Gathered {
-    /// Adds the passages of a document, chunk by chunk; false where the bound was reached before its end.
+    /// Adds a document's passages, chunk by chunk. Returns `false` if the size limit was reached before its end.
     fn take(
         &mut self,
         sources: &dyn Sources,
@@ -150,7 +150,7 @@ impl Gathered {
     }
 }
 
-/// The library gives one entry for every occurrence of a word, all with the same weight.
+/// Removes duplicate terms. The library emits one entry per occurrence, all with the same weight.
 fn once_each(mut embedding: Embedding) -> Embedding {
     embedding.0.sort_unstable_by_key(|token| token.index);
     embedding.0.dedup_by_key(|token| token.index);
@@ -158,7 +158,7 @@ fn once_each(mut embedding: Embedding) -> Embedding {
     embedding
 }
 
-/// Cuts text into terms by the language of the corpus, in the forms in which quotations are compared.
+/// Splits text into terms for the corpus's language, normalized as for quotation matching.
 struct Words(&'static Language);
 
 impl Tokenizer for Words {
@@ -167,7 +167,7 @@ impl Tokenizer for Words {
     }
 }
 
-/// The start of each passage, until that is enough to tell the language.
+/// Joins the starts of passages until there is enough text to detect the language.
 fn sample(texts: &[String]) -> String {
     let mut sample = String::new();
     for text in texts {

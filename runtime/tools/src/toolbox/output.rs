@@ -1,24 +1,23 @@
-//! Text for a model, cut at a bound, with a marker that says so.
+//! Size-limited tool output, with a marker if it is truncated.
 
 use std::fmt::Write as _;
 
 use anthill_contracts::job::document::Passage;
 use anthill_contracts::ports::tool::ToolOutput;
 
-/// Longest text of one output, in bytes, without its marker.
+/// Maximum size of one output's text, excluding the truncation marker.
 pub const OUTPUT_BYTES_MAX: usize = 24 * 1024;
 
-/// Whether a part of an output found room.
+/// Whether a part fit into the output.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Room {
-    /// It is shown.
     Shown,
-    /// It is not, and nothing after it will be.
+    /// The part was dropped, and all later parts will be too.
     Full,
 }
 
-/// An output in the making. Parts are shown whole or not at all; after the first that has no room none is shown,
-/// so that what is missing is always the end.
+/// Builds a size-limited output. Each part is included whole or not at all. After one part does not fit, all later ones
+/// are dropped, so only the end is ever missing.
 #[derive(Default)]
 pub(super) struct Capped {
     text: String,
@@ -27,7 +26,6 @@ pub(super) struct Capped {
 }
 
 impl Capped {
-    /// Adds a part.
     pub(super) fn push(&mut self, part: &str) -> Room {
         if self.bytes_left_out > 0 || self.text.len() + part.len() > OUTPUT_BYTES_MAX {
             self.bytes_left_out += part.len();
@@ -37,12 +35,12 @@ impl Capped {
         Room::Shown
     }
 
-    /// Adds a passage as data, where its text was shown.
+    /// Attaches a passage as structured data. Call this only if its text was included.
     pub(super) fn push_passage(&mut self, passage: Passage) {
         self.passages.push(passage);
     }
 
-    /// Ends the output; `hint` says how to see the rest.
+    /// Finishes the output. If it is truncated, the marker includes `hint`, which explains how to get the rest.
     pub(super) fn finish(mut self, hint: &str) -> ToolOutput {
         let truncated = self.bytes_left_out > 0;
         if truncated {

@@ -1,10 +1,9 @@
-//! Tools that bundles bring: programs that read their arguments and write a result, and HTTP requests.
+//! Runs bundle-defined tools, such as programs and HTTP requests.
 //!
-//! The runner checks arguments against their schema before it starts anything, and a result against its own before an
-//! agent is told. A failure is told in the words of the program or server. A call whose time was over or whose answer
-//! was lost counts as unknown, because it may have done its work. One that lacks a secret or a program is no failure of
-//! its agent: a person has to set or install that, and the job pauses until then. Tools that write go through
-//! [`writes`] instead.
+//! Arguments are validated against their schema before anything starts, and a result against its schema before the
+//! agent receives it. Failures include the message from the program or server. A call that timed out or lost its
+//! response has an unknown outcome, because it may have taken effect. A missing secret or program is not the agent's
+//! failure: the job pauses until a person sets or installs it. Tools that write go through [`writes`] instead.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,38 +31,34 @@ mod programs;
 mod skills;
 mod writes;
 
-/// Maximum bytes of a result. A model reads it in pages.
+/// Maximum size of a result. A model reads it in pages.
 pub const RESULT_BYTES_MAX: usize = 1024 * 1024;
 
-/// Most characters of what a tool says of its failure.
+/// Maximum length of a tool's failure message.
 const FAILURE_CHARS_MAX: usize = 2000;
 
-/// Most tries of a read whose receiver answers "not now".
+/// Maximum number of attempts for a read whose server requests a later retry.
 const READ_TRIES_MAX: u32 = 5;
 
 /// Maximum number of cached validators.
 const VALIDATORS_MAX: usize = 256;
 
-/// What tools of bundles are carried out with.
+/// The dependencies for running bundle-defined tools.
 #[derive(Clone)]
 pub struct OwnToolPorts {
-    /// Starts their programs.
     pub programs: Arc<dyn Programs>,
-    /// Gives the secrets that stand in headers of requests.
+    /// Provides the secrets for request headers.
     pub vault: Arc<dyn Vault>,
-    /// Calls the tools of MCP servers; `None` where there is no client.
     pub mcp: Option<Arc<dyn McpClient>>,
-    /// The tools that are functions.
+    /// Tools that are implemented as Rust functions.
     pub functions: ToolFunctions,
-    /// The hosts that HTTP tools may reach.
     pub network: NetworkRules,
 }
 
-/// Carries tools of bundles out.
 pub(super) struct OwnToolRunner {
     ports: OwnToolPorts,
     pages: Pages,
-    /// The tools' schemas, compiled.
+    /// Compiled validators, cached by schema.
     validators: Mutex<HashMap<Value, Arc<Validator>>>,
 }
 
@@ -76,13 +71,13 @@ impl OwnToolRunner {
         }
     }
 
-    /// Runs one call of a tool.
+    /// Runs one call of a read-only tool.
     pub(super) async fn run(&self, context: &ToolContext, tool: &OwnTool, call: &ToolCall) -> ToolOutput {
         let result = self.result(context, tool, call).await;
         result.map_or_else(|output| output, ToolOutput::success)
     }
 
-    /// The whole result; else what the caller is told instead.
+    /// Runs a call and returns its full result, or the failure output for the caller.
     async fn result(
         &self,
         context: &ToolContext,
@@ -173,7 +168,7 @@ impl OwnToolRunner {
         }
     }
 
-    /// Calls a function of the application. An error means that this process does not have it.
+    /// Calls a Rust function that the application registered. Fails if this process does not have it.
     async fn call_function(
         &self,
         context: &ToolContext,
@@ -224,7 +219,7 @@ impl OwnToolRunner {
     }
 }
 
-/// The waits of a read whose receiver answers "not now". They end before the tool's timeout.
+/// The retry state of a read whose server requests a later retry. All waits end before the tool's timeout.
 struct Patience {
     left: Duration,
     tries: u32,
@@ -238,7 +233,7 @@ impl Patience {
         }
     }
 
-    /// Waits as asked, or with a backoff. Returns false if the read has to fail instead.
+    /// Waits for the requested time, or with exponential backoff. Returns `false` if no time or attempts remain.
     async fn waits(&mut self, asked: Option<Duration>) -> bool {
         let wait = asked.unwrap_or(Duration::from_millis(250) * (1 << self.tries));
         self.tries += 1;
@@ -255,7 +250,7 @@ impl Patience {
     }
 }
 
-/// Returns the outcome of a call to an MCP server as that of a read.
+/// Converts the outcome of an MCP or function call to the result of a read.
 fn read_from(outcome: WriteOutcome) -> Result<String, ToolOutput> {
     Err(match outcome {
         WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => too_long(),
@@ -272,13 +267,12 @@ fn read_from(outcome: WriteOutcome) -> Result<String, ToolOutput> {
     })
 }
 
-/// Describes a timeout.
 fn late(name: &str, seconds: u32) -> String {
     format!("tool_timeout: `{name}` ran for {seconds} s, which is its limit")
 }
 
-/// What has become of a call, with the name of its tool where a person has to mend something: the agent knows what it
-/// has called.
+/// Adds the tool's name to a job-level failure, which a person has to fix. Other failures go to the agent, which knows
+/// the tool that it called.
 fn told_of(name: &str, output: ToolOutput) -> ToolOutput {
     if output.hindrance.is_none() {
         return output;
@@ -289,7 +283,7 @@ fn told_of(name: &str, output: ToolOutput) -> ToolOutput {
     }
 }
 
-/// What is told of a failure. Secrets must have been taken out of these words: half of one is not known for a secret.
+/// Truncates a failure message. Redact secrets first, because a truncated secret can no longer be recognized.
 fn beginning_of_failure(words: &str) -> String {
     words.chars().take(FAILURE_CHARS_MAX).collect()
 }
@@ -300,7 +294,7 @@ fn too_long() -> ToolOutput {
     ))
 }
 
-/// Limits the result of a write. It has no advice to ask for less, because the call must not be repeated.
+/// Truncates the result of a write. The marker does not suggest requesting less, because the call must not be repeated.
 fn shortened(text: &str) -> String {
     if text.len() < RESULT_BYTES_MAX {
         return text.to_owned();

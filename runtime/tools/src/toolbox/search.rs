@@ -1,4 +1,4 @@
-//! `search`: the passages of a job's inputs ranked by BM25 against a query.
+//! The `search` tool, which ranks the passages of a job's inputs against a query with BM25.
 
 use std::fmt::Write as _;
 

@@ -1,9 +1,9 @@
-//! What the toolbox remembers of a job: the listing of its inputs and its search index.
+//! Per-job caches of the input listing and the search index.
 //!
-//! A view belongs to one `Arc<dyn Sources>` and is found by its address. It holds the sources weakly: the
-//! address cannot be used again while the view lives, and a job that has ended frees its view at the next call. So there are
-//! as many views as jobs that run and search; with a bound of its own, jobs that searched in turn built each other's index
-//! anew at every call.
+//! Each cache belongs to one `Arc<dyn Sources>` and is looked up by its address. It holds a weak reference, so the
+//! address cannot be reused while the cache exists, and a finished job's cache is freed at the next call. There is thus
+//! one cache per running job that uses the tools. A fixed limit is not used, because jobs that search alternately would
+//! evict each other's index on every call.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -12,25 +12,25 @@ use anthill_text::name;
 
 use super::index::Index;
 
-/// The views of the jobs that have used a tool.
+/// The caches of all jobs that have used a tool.
 #[derive(Default)]
 pub(super) struct Views(Mutex<Vec<Arc<Kept>>>);
 
-/// What is kept between calls.
+/// One job's cached data.
 struct Kept {
     owner: Weak<dyn Sources>,
     listing: Mutex<Option<Arc<Listing>>>,
     index: Mutex<Option<Arc<Index>>>,
 }
 
-/// A job's inputs as its tools see them during one call.
+/// A job's inputs and their cache, for the duration of one tool call.
 pub(super) struct View {
     kept: Arc<Kept>,
     sources: SourcesRef,
 }
 
 impl Views {
-    /// The view of these sources.
+    /// Returns the view for `sources`, creating its cache if needed, and frees the caches of finished jobs.
     pub(super) fn of(&self, sources: &SourcesRef) -> View {
         let mut views = lock(&self.0);
         views.retain(|kept| kept.owner.strong_count() > 0);
@@ -55,12 +55,11 @@ impl Views {
 }
 
 impl View {
-    /// The job's sources.
     pub(super) fn sources(&self) -> &dyn Sources {
         self.sources.as_ref()
     }
 
-    /// The listing, taken once per job so that all its calls see the same files.
+    /// Returns the listing, which is made once per job so that all its calls see the same files.
     pub(super) fn listing(&self) -> Result<Arc<Listing>, SourceError> {
         let mut known = lock(&self.kept.listing);
         if let Some(listing) = known.as_ref() {
@@ -71,7 +70,8 @@ impl View {
         Ok(listing)
     }
 
-    /// The search index, built once per job. Others who search meanwhile wait for it instead of building their own.
+    /// Returns the search index, which is built once per job. Concurrent searches wait for it instead of building their
+    /// own.
     pub(super) fn index(&self) -> Result<Arc<Index>, SourceError> {
         let listing = self.listing()?;
         let mut known = lock(&self.kept.index);
@@ -83,7 +83,7 @@ impl View {
         Ok(index)
     }
 
-    /// The document at this path, or what a model should know instead.
+    /// Returns the document at `path`, or an error message for the model.
     pub(super) fn document(&self, path: &str) -> Result<Document, String> {
         let listing = self.listing().map_err(|error| error.to_string())?;
         let found = listing
@@ -98,7 +98,7 @@ impl View {
     }
 }
 
-/// The document that is meant by a path in another form, if it is one.
+/// Resolves an inexact path to the document that it refers to, if any.
 fn meant<'a>(listing: &'a Listing, path: &str) -> Option<&'a Document> {
     let documents = listing.documents.iter().map(|document| document.path.as_str());
     let skipped = listing.skipped.iter().map(|skipped| skipped.path.as_str());
@@ -107,7 +107,7 @@ fn meant<'a>(listing: &'a Listing, path: &str) -> Option<&'a Document> {
     listing.documents.iter().find(|document| document.path == meant)
 }
 
-/// Most paths that are offered in place of a wrong one.
+/// Maximum number of alternatives that are suggested for an unknown path.
 const SUGGESTIONS_MAX: usize = 3;
 
 fn missing(listing: &Listing, path: &str) -> String {
@@ -133,7 +133,7 @@ fn missing(listing: &Listing, path: &str) -> String {
     }
 }
 
-/// What is kept is replaced whole, so a panic elsewhere cannot have left it half changed.
+/// Ignores poisoning: cached values are replaced whole, so a panic cannot leave them inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

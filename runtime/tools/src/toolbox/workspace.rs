@@ -1,4 +1,4 @@
-//! One copy of a workspace, and the dispatch of the tools that change it.
+//! A working copy of a workspace, and dispatch for the tools that operate on it.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,21 +29,22 @@ mod bash;
 mod edits;
 mod site;
 
-/// Time for writing the files before a command and reading them afterwards.
+/// Extra time for writing the files before a command and reading them afterwards.
 const OVERHEAD: Duration = Duration::from_mins(2);
 
 /// A copy of a job's files.
 struct WorkingCopy {
-    /// The files as the job has found them.
+    /// The files at the start of the job.
     base: Arc<Tree>,
     files: Mutex<Arc<Tree>>,
     shell: Shell,
 }
 
-/// The text for the agent, and the changes to make.
+/// The text for the agent, and the file changes to apply.
 type Outcome = (Result<String, String>, Changes);
 
-/// Returns the tools of a workspace. They change only the task's copy, so a call that was not recorded is simply repeated.
+/// Returns the specs of the workspace tools. They only change the task's copy, so an unrecorded call can simply be
+/// repeated.
 pub(super) fn specs() -> [ToolSpec; 4] {
     fn spec<T: JsonSchema>(name: &str, description: &str) -> ToolSpec {
         ToolSpec {
@@ -178,7 +179,7 @@ impl Workspace for WorkingCopy {
 
 fn take<T: DeserializeOwned>(arguments: &Value) -> Result<T, String> {
     T::deserialize(arguments).map_err(|error| {
-        // The error may repeat a whole file.
+        // Truncate the error, because it may include a whole file.
         let flaw: String = error.to_string().chars().take(300).collect();
         format!("the arguments do not match the schema: {flaw}")
     })

@@ -1,4 +1,4 @@
-//! A job's open tasks as rows of the live tree.
+//! Renders a job's open tasks as rows of the live supervision tree.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
-    /// Returns the agent that works on a task.
+    /// Returns the agent that is working on a task, if any.
     pub(crate) fn agent_of(&self, task_id: TaskId) -> Option<AgentKey> {
         match self.phases.of(task_id)? {
             TaskPhase::Working(key) => Some(key),
@@ -19,8 +19,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns up to `rows_max` open tasks, each after the one that delegated it, and the number of those left out. The tasks of a
-    /// plan are listed once they have started, because a table may queue thousands.
+    /// Returns up to `rows_max` open tasks, each after the task that delegated it, and the number omitted. A plan's
+    /// tasks are listed only once they have started, because a table may queue thousands.
     pub(crate) fn agent_rows(&self, rows_max: usize) -> (Vec<ActorRow>, usize) {
         let job = &self.record.job;
         let mut below: BTreeMap<Option<TaskId>, Vec<TaskId>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Nodes that no agent works on: what is skipped, what can never begin, what asks a person, and what only joins others.
+//! Plan nodes that need no agent: skipped nodes, nodes whose dependencies failed, questions for a person, and joins.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::questions;
 use super::record::Record;
 use super::standing::{NodePhase, Standing};
 
-/// Ends nodes that need no agent.
+/// Runs plan nodes that need no agent.
 #[derive(Debug)]
 pub(super) struct AgentlessNodes<'a> {
     pub(super) record: &'a mut Record,
-    /// Nodes that this lead has begun, by their position.
+    /// The phase of each plan node that this lead has started, by index.
     pub(super) nodes: &'a mut BTreeMap<usize, NodePhase>,
     pub(super) planted: LeadBugs,
 }
@@ -41,12 +41,12 @@ impl AgentlessNodes<'_> {
         true
     }
 
-    /// Ends a node that can never begin.
+    /// Fails the tasks of a node that can never start, because a dependency did not succeed.
     pub(super) fn break_node(&mut self, index: usize, node: &PlanNode) {
         self.nodes.insert(index, NodePhase::Broken);
         let state = &self.record.job.nodes[index];
         if !state.expanded || state.stale {
-            // What there is stays, for the day on which its ground stands again.
+            // Keep the existing items, in case the dependencies succeed later.
             let items = self.standing().items_before(index);
             self.record.emit(JobEvent::NodeExpanded {
                 node: node.id.clone(),
@@ -54,7 +54,7 @@ impl AgentlessNodes<'_> {
             });
         }
         for task_id in self.standing().open_tasks(index) {
-            // An agent that died before its ground did may have left a reservation.
+            // An agent that crashed before the dependency failed may have left a reservation.
             self.record.release_all(task_id);
             self.record.emit(JobEvent::TaskFailed {
                 task_id,
@@ -64,7 +64,7 @@ impl AgentlessNodes<'_> {
         }
     }
 
-    /// Fails a map that has no list, in the name of the only task that it will have.
+    /// Fails a `map` node that has no input list, by giving it a single failed task.
     pub(super) fn launch_without_list(&mut self, index: usize, node: &PlanNode, detail: &str) -> bool {
         self.nodes.insert(index, NodePhase::Launched);
         self.record.emit(JobEvent::NodeExpanded {
@@ -81,7 +81,7 @@ impl AgentlessNodes<'_> {
         true
     }
 
-    /// Has the task of a node ask a person.
+    /// Launches an `ask` node, whose task puts a question to a person.
     pub(super) fn ask(&mut self, index: usize, node: &PlanNode, wording: Option<&Wording>) -> bool {
         self.nodes.insert(index, NodePhase::Launched);
         for task_id in self.standing().open_tasks(index) {
@@ -90,7 +90,8 @@ impl AgentlessNodes<'_> {
         true
     }
 
-    /// Ends a node that needs no agent. What one of its dependencies alone has made is what a join makes.
+    /// Completes a node that needs no agent. A subplan's output is that of its last dependency. A join has an output
+    /// only if its dependencies produced exactly one.
     pub(super) fn launch_join(&mut self, index: usize, node: &PlanNode) -> bool {
         let deps = self.standing().dep_indexes(index).into_iter();
         let mut makers = deps.filter(|dep| {

@@ -1,4 +1,4 @@
-//! Starting agents, and handling those that crash or were stopped.
+//! Agent lifecycle: starting agents, and handling crashed or stopped ones.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ impl<B: Bugs> Lead<B> {
             self.release_beside(key.task_id);
             self.workspace.stale_copies.remove(&key.task_id);
             self.phases.enter(key.task_id, TaskPhase::Working(key));
-            // Its first step waits for a reservation, which is recorded behind everything that it is started with.
+            // A worker that reads no recorded data can start at once: its first step waits for a reservation, which is
+            // journaled after everything that it starts with.
             let reads_nothing = self.standing().builds_on_nothing(key.task_id)
                 && !self.owners.contains_key(&key.task_id)
                 && !self.record.job.has_workspace();
@@ -40,7 +41,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Starts an agent again within the same attempt, with the fallback of its model.
+    /// Restarts an agent within the same attempt, using its model's fallback.
     pub(super) fn fall_back(&mut self, key: AgentKey, from: ModelName, to: ModelName) {
         let task_id = key.task_id;
         let critic = key.kind == AgentKind::Critic;
@@ -64,7 +65,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// What an agent is started with; nothing where its task has no node in the plan.
+    /// Builds everything needed to start an agent. Returns `None` if a worker's or critic's task has no plan node.
     pub(super) fn agent_plan(&mut self, key: AgentKey) -> Option<AgentPlan> {
         let spec = self.spec_of(key)?;
         let model = self.model_of(key)?;
@@ -118,7 +119,8 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Returns the spec as an agent sees it, with fallbacks in place of the models that were unavailable for its task.
+    /// Returns the spec that an agent runs with, in which fallbacks replace any models that were unavailable for its
+    /// task.
     fn spec_of(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
         let mut spec = match key.kind {
             AgentKind::Worker => self.spec_of_worker(key)?,
@@ -134,7 +136,8 @@ impl<B: Bugs> Lead<B> {
         Some(spec)
     }
 
-    /// The spec as a worker sees it: with the model that was chosen for it, or else the usual one of the job's workers.
+    /// Returns the spec that a worker runs with. Its model is the one chosen for the task, or else the default for the
+    /// role.
     fn spec_of_worker(&mut self, key: AgentKey) -> Option<Arc<JobSpec>> {
         let spec = self.record.job.spec.as_ref()?;
         let role = author_of(&self.record.job, key.task_id).and_then(|name| self.roles.get(name));
@@ -170,7 +173,7 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         let is_supervised = self.supervisor_of(task_id).is_some();
-        // An agent whose write was in flight resumes first, to settle it.
+        // If the agent had a write in flight, it must resume first to settle that write.
         if (is_supervised || self.is_supervised_by_parent_job(task_id)) && !self.has_open_write(task_id) {
             return self.fail(task_id, ReasonCode::Poison, detail.to_owned());
         }
@@ -187,8 +190,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a program's latest step has failed, and has been run again and failed again, as in an outage. A failure that is only
-    /// replayed would not pass.
+    /// Whether a program's latest step failed, was run again and failed again, as in an outage. A failure that is only
+    /// replayed does not count, because it would never clear.
     fn has_failing_step(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         let steps = job.tasks.get(&task_id).map_or(&[][..], TaskState::own_steps);
@@ -213,7 +216,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Only what was asked to stop is known to be gone.
+    /// Handles the confirmation that all agents have stopped. It applies only while closing, when they were asked to
+    /// stop.
     pub(super) fn on_agents_stopped(&mut self) {
         if matches!(self.state, LeadState::Closing(_)) {
             self.record.book_lost(None);

@@ -1,6 +1,7 @@
-//! Tasks that wait for a person: parking them, the answers that people give, and requests that expire.
+//! Tasks that wait for a person: parking them, applying answers, and expiring approval requests.
 //!
-//! A parked task holds no agent, slot or reservation. Its next agent replays the recorded steps and arrives at the same call.
+//! A parked task holds no agent, slot or reservation. Its next agent replays the recorded steps and reaches the same
+//! call.
 
 use anthill_actors::agent::AgentKey;
 use anthill_actors::dispatch::CallOrder;
@@ -20,7 +21,7 @@ use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
-    /// Orders an agent to stop. Unless something else follows, its task is parked when it has.
+    /// Orders an agent to stop. Once it has stopped, `after` applies, or its task is parked if `after` is `None`.
     pub(super) fn stop(&mut self, from: AgentKey, after: Option<AfterStop>) {
         self.effects.after_stops.extend(after.map(|after| (from, after)));
         self.order(from, CallOrder::Stop);
@@ -33,7 +34,7 @@ impl<B: Bugs> Lead<B> {
             None => {
                 self.phases.let_go(from);
                 self.park(from.task_id);
-                // The answer may have come while the agent was stopping.
+                // The answer may have arrived while the agent was stopping.
                 self.wake(from.task_id);
             }
         }
@@ -52,7 +53,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Queues a task that no longer waits for a person. One whose node has not been launched is queued with that.
+    /// Queues a task that is no longer waiting for a person. If its plan node has not been launched yet, the launch
+    /// queues it instead.
     pub(super) fn wake(&mut self, task_id: TaskId) {
         let job = &self.record.job;
         let is_open = job
@@ -84,7 +86,7 @@ impl<B: Bugs> Lead<B> {
         Ok(())
     }
 
-    /// Ends the requests for approval whose time is up, and keeps one timer for the next.
+    /// Expires overdue approval requests, and arms the timer for the next deadline.
     pub(super) fn expire_approvals(&mut self) {
         loop {
             let next = self.record.job.calls.waiting().next();
@@ -101,7 +103,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Has the lead woken at this future time, unless it is woken earlier.
+    /// Arms the expiry timer for the future time `at`, unless it is already set to fire by then.
     pub(super) fn arm_expiry(&mut self, at: Timestamp) {
         if self.expiry_timer.is_none_or(|armed| at < armed) {
             self.expiry_timer = Some(at);
@@ -111,7 +113,7 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Returns why a job with nothing left to do must pause for a person to answer on a call, if it must.
+/// Returns the reason and detail for pausing an otherwise idle job, if any call is waiting for a person.
 pub(super) fn pause_for_calls(job: &JobState) -> Option<(ReasonCode, String)> {
     let blocks = |entry: &&LedgerEntry| {
         let is_open = job

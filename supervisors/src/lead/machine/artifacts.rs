@@ -1,6 +1,6 @@
-//! The blackboard's tools: reading, appending to and editing a shared artifact or an earlier node's output.
+//! The blackboard tools, which read, append to and edit a shared artifact or an earlier plan node's output.
 //!
-//! A change and the outcome of its call are in one frame, so a call that is repeated after a crash changes nothing.
+//! A change is journaled in the same frame as its call's outcome, so repeating the call after a crash changes nothing.
 
 use std::sync::Arc;
 
@@ -23,12 +23,12 @@ use super::parts::{lineage, root_of};
 use super::relays::callers;
 use super::{Bugs, Lead};
 
-/// Maximum number of a job's shared artifacts.
+/// Maximum number of shared artifacts per job.
 const SHARED_MAX: usize = 64;
 
 const REPEATED: &str = "An earlier attempt has already made this change, so it was not made again.";
 
-/// Returns the task whose output a name means, or `None` for a shared artifact.
+/// Resolves `name` to the task whose output it refers to, or to `None` for a shared artifact.
 fn owner_named(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>, String> {
     let root = job.node_of(root_of(job, by)).zip(job.plan.as_ref());
     let named = followed(job, by, name, None)
@@ -53,7 +53,7 @@ fn owner_named(job: &JobState, by: TaskId, name: &str) -> Result<Option<TaskId>,
     }
 }
 
-/// Returns the wait for a new version of an artifact.
+/// Builds the wait request for a call that waits for a new version of an artifact.
 pub(super) fn awaited(job: &JobState, by: TaskId, call: LeadCall) -> Result<Wanted, String> {
     Ok(match call {
         LeadCall::Subscribe {
@@ -79,7 +79,7 @@ pub(super) fn awaited(job: &JobState, by: TaskId, call: LeadCall) -> Result<Want
     })
 }
 
-/// Returns an artifact's new text, if a call changes it, and the result for the agent.
+/// Evaluates a call on an artifact. Returns the new text, if the call changes it, and the result for the agent.
 fn applied(
     job: &JobState,
     artifact: ArtifactText<'_>,
@@ -112,7 +112,7 @@ fn applied(
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Makes a call that does not wait, and returns the order for its agent.
+    /// Executes a non-waiting artifact call, and returns the order for the calling agent.
     pub(super) fn use_artifact(
         &mut self,
         by: TaskId,
@@ -249,7 +249,8 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Returns the key that equal changes have in common. An output that its owner has rewritten has none of its earlier changes.
+/// Returns a key that is equal for identical changes. The key differs after the owner has rewritten its output, which
+/// discards earlier changes.
 fn key_of(job: &JobState, name: &str, owner: Option<TaskId>, call: &LeadCall) -> ToolCallId {
     let change = match call {
         LeadCall::AppendArtifact { text, list, .. } => json!([text, list]).to_string(),
@@ -274,7 +275,8 @@ fn is_still_made(artifact: ArtifactText<'_>, call: &LeadCall) -> bool {
     }
 }
 
-/// Returns the position of an equal change that was made before a task, or one above it, started over. Each answers one call.
+/// Returns the index of an identical change made before the task, or one of its ancestors, restarted. Each such change
+/// satisfies one repeated call.
 fn earlier_change(job: &JobState, by: TaskId, key: ToolCallId) -> Option<usize> {
     job.shared.authors(key).iter().position(|(author, since)| {
         lineage(job, by).any(|above| {

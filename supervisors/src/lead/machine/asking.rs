@@ -1,4 +1,4 @@
-//! What the knowledge is asked for an agent: the kind of its task, what that is about, and what the agent can follow.
+//! Builds an agent's recall request: the scope and subject of its task, and the kinds of advice that it can follow.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,8 @@ use super::material::{Material, Prices, content_of};
 use super::parts::pinned_model;
 
 impl<'a> Material<'a> {
-    /// Whether an agent must wait until it is known what others have learned; `is_asked` where this lead has asked for it.
+    /// Whether an agent must wait for a recall before it starts. `is_asked` is true if this lead has already requested
+    /// one.
     pub(super) fn wants_recall(&self, key: AgentKey, is_asked: bool) -> bool {
         let Some(spec) = self.job.spec.as_ref().filter(|spec| spec.knowledge.used) else {
             return false;
@@ -35,11 +36,12 @@ impl<'a> Material<'a> {
             return !is_asked && self.can_recall(key, spec);
         }
         let is_known = is_asked || receipt_state(self.job, key).is_some();
-        // Who has begun without must go on without: its later steps would be asked other things than its first.
+        // An agent that started without a recall must continue without one, or its later prompts would be inconsistent
+        // with its first.
         !is_known && self.can_recall(key, spec) && !self.has_begun(key)
     }
 
-    /// Whether an agent of this kind and role is shown what others have learned.
+    /// Whether an agent of this kind and role is shown recalled knowledge.
     fn can_recall(&self, key: AgentKey, spec: &JobSpec) -> bool {
         let works = match key.kind {
             AgentKind::Planner | AgentKind::Worker => true,
@@ -63,14 +65,16 @@ impl<'a> Material<'a> {
         steps.iter().any(|step| step.phase == phase)
     }
 
-    /// What the knowledge is asked for an agent, as of a moment; nothing where the agent asks no model.
+    /// Builds an agent's recall request against the snapshot `cut`. Returns `None` if the agent has no role that uses
+    /// knowledge.
     pub(super) fn recall_request(&self, key: AgentKey, cut: Cut) -> Option<RecallRequest> {
         let agent = self.described(key)?;
         let model = agent.model();
         let role = agent.role()?;
         let task = self.job.tasks.get(&key.task_id);
         let item = task.and_then(|task| task.item.as_ref());
-        // The goal and the instructions are the same for every task of a node, so they must not make its tasks look alike.
+        // The goal and instructions are the same for all of a node's tasks, so they must not make those tasks look
+        // similar.
         let input = item.map(|item| item_text(item) + INPUT_END);
         let words = [
             input.as_deref(),
@@ -97,7 +101,7 @@ impl<'a> Material<'a> {
             schemas: agent.schemas(role),
             reads_text: agent.reads_text(role),
             ways: agent.ways(role),
-            // How much of this it is shown, the configuration of the node says.
+            // These are upper limits. The node's configuration decides how much is actually shown.
             tokens_max: SIGNAL_TOKENS_SHOWN_MAX,
             slots_max: SIGNALS_SHOWN_MAX,
             models: agent.options(role, self.prices),
@@ -106,7 +110,8 @@ impl<'a> Material<'a> {
         })
     }
 
-    /// What an agent's task is like: what the knowledge is asked for is what guards are held against.
+    /// Returns the tenant, scope and attributes that an agent's tool call guards are matched against. They are built as
+    /// for its recall.
     pub(super) fn setting(&self, key: AgentKey) -> Setting {
         let agent = self.described(key);
         let known = agent.and_then(|agent| Some((agent, agent.role()?)));
@@ -117,7 +122,7 @@ impl<'a> Material<'a> {
                 state: agent.state(role),
             })
         });
-        // What an agent that learns nothing calls is still its tenant's.
+        // An agent that does not use knowledge still makes its calls for a tenant.
         setting.unwrap_or_else(|| Setting {
             tenant: self
                 .job
@@ -129,7 +134,7 @@ impl<'a> Material<'a> {
         })
     }
 
-    /// Whether an agent has a role in which a model is asked.
+    /// Whether an agent has a role that uses knowledge.
     fn has_role_of_model(&self, key: AgentKey) -> bool {
         self.described(key).is_some_and(|agent| agent.role().is_some())
     }
@@ -157,13 +162,13 @@ impl<'a> Material<'a> {
         })
     }
 
-    /// How many documents the job may read: as many as there were when it began.
+    /// Returns the number of input documents when the job first started.
     pub(super) fn documents_at_beginning(&self) -> usize {
         let known = self.job.beginning.map(|beginning| beginning.documents as usize);
         known.unwrap_or(self.documents)
     }
 
-    /// What an agent's task is, by its content alone.
+    /// Returns the random seed for an agent's task. It depends only on the task's content, not on any ID.
     pub(super) fn seed(&self, key: AgentKey) -> Digest {
         if self.planted.seed_by_task_id {
             return Digest::of(key.task_id.as_bytes());
@@ -177,7 +182,7 @@ impl<'a> Material<'a> {
             .and_then(|task| task.item.as_ref());
         let content = match item {
             Some(item) => content_of(item),
-            // What has no item of its own works on everything.
+            // A task without an item works on all inputs.
             None => self.inputs(),
         };
         let parts = [
@@ -191,7 +196,7 @@ impl<'a> Material<'a> {
         Digest::of_parts(parts.chain([content.as_bytes().as_slice()]))
     }
 
-    /// The content of the job's inputs, whatever they are called and wherever they lie.
+    /// Returns a digest of the content of the job's inputs, independent of their names and paths.
     pub(super) fn inputs(&self) -> Digest {
         if let Some(beginning) = &self.job.beginning {
             return beginning.inputs;
@@ -221,7 +226,7 @@ fn values_text(value: &Value) -> String {
     parts.join("\n")
 }
 
-/// How many tasks of the job are of this task's node.
+/// Returns the number of tasks in the plan node of this agent's task.
 fn peers(job: &JobState, key: AgentKey) -> u32 {
     let node = job
         .node_of(key.task_id)
@@ -229,21 +234,21 @@ fn peers(job: &JobState, key: AgentKey) -> u32 {
     node.map_or(1, |node| u32::try_from(node.tasks.len()).unwrap_or(u32::MAX))
 }
 
-/// An agent, as far as what it may be shown depends on it.
+/// The properties of an agent that determine which knowledge it may be shown.
 #[derive(Clone, Copy)]
 struct Agent<'a> {
     kind: AgentKind,
     spec: &'a JobSpec,
     node: Option<&'a PlanNode>,
-    /// The role whose work it makes or reviews.
+    /// The role whose work the agent produces or reviews.
     author: Option<&'a str>,
     roles: &'a Roles,
     document_kind: Option<&'static str>,
     documents: usize,
     tools: &'a [ToolSpec],
-    /// The model that was chosen for it.
+    /// The model chosen for the agent.
     routed: Option<&'a ModelName>,
-    /// The largest model whose work on its task was refused.
+    /// The largest model whose work on the task was rejected.
     refused: Option<&'a ModelName>,
     level: Level,
 }
@@ -261,12 +266,13 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// The models between which it may be routed, each with what of its run depends on it. Critics and planners are not.
+    /// Returns the models that the agent may be routed to, each with its model-specific attributes. Empty for critics,
+    /// planners and nodes with a pinned model.
     fn options(&self, role: &ReadyRole, prices: &Prices) -> Vec<ModelOption> {
         if self.kind != AgentKind::Worker || self.node.and_then(pinned_model).is_some() {
             return Vec::new();
         }
-        // A model that has taken a task over is not the smallest one, however the task began.
+        // An escalated task is not limited to the smallest model, whatever its degradation level was at the start.
         let level = self.refused.map_or(self.level, |_| Level::Usual);
         let models = models_of(self.spec, Some(&role.spec), level);
         let option = |model: &ModelName| {
@@ -291,7 +297,7 @@ impl<'a> Agent<'a> {
         options
     }
 
-    /// In which role it is asked.
+    /// Returns the role that the agent runs in, or `None` if that role does not use knowledge.
     fn role(&self) -> Option<&'a ReadyRole> {
         let author = || Some(&**self.roles.get(self.author?)?);
         match self.kind {
@@ -301,7 +307,7 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// The kind of task: what is done, and to what.
+    /// Returns the task's scope: the kind of work and the kind of input.
     fn scope(&self, role: &ReadyRole) -> Option<ScopePath> {
         match self.kind {
             AgentKind::Worker => self.roles.scope(role, &self.state(role)),
@@ -314,7 +320,8 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// Whether it can follow words: a program is told them, and so is a model that has language.
+    /// Whether the agent can follow textual lessons. Its role must receive them, and be a program or a model that
+    /// understands language.
     fn reads_text(&self, role: &ReadyRole) -> bool {
         role.is_told() && self.has_language(role)
     }
@@ -323,11 +330,12 @@ impl<'a> Agent<'a> {
         !role.is_model() || self.model().provider() != ModelName::default().provider()
     }
 
-    /// The schemas of actions that it can follow.
+    /// Returns the schemas of the action signals that the agent can follow.
     fn schemas(&self, role: &ReadyRole) -> Vec<String> {
         let bundle = self.roles.bundle();
         let reads_text = self.reads_text(role);
-        // What a bundle lists is told in words; what a composer lists is for a model without language.
+        // Strategies listed by the bundle are given as text. Those listed by a composer are for a model that does not
+        // understand language.
         let follows = |strategy: &&String| match bundle.ways(strategy) {
             Some(_) => reads_text,
             None => !self.has_language(role),
@@ -343,7 +351,7 @@ impl<'a> Agent<'a> {
         schemas
     }
 
-    /// The actions that its bundle lists for its role.
+    /// Returns the alternatives that the bundle lists for each of the role's strategies, by schema.
     fn ways(&self, role: &ReadyRole) -> BTreeMap<String, Vec<String>> {
         let bundle = self.roles.bundle();
         let listed = role.spec.strategies.iter().filter_map(|strategy| {
@@ -353,7 +361,7 @@ impl<'a> Agent<'a> {
         listed.collect()
     }
 
-    /// What triggers and the kind of the task may depend on.
+    /// Returns the attributes that signal triggers and the task's scope may depend on.
     fn state(&self, role: &ReadyRole) -> BTreeMap<String, String> {
         let documents = match self.documents {
             0 | 1 => "one",

@@ -1,4 +1,4 @@
-//! What an agent is started with: everything that the journal says of its task.
+//! The data that an agent starts with, derived from the journaled state of its task.
 
 use std::sync::Arc;
 
@@ -23,46 +23,44 @@ use anthill_contracts::ports::tool::Setting;
 use super::changes::outputs_for;
 use super::parts::pinned_model;
 
-/// An agent to start.
+/// Everything needed to start an agent.
 #[derive(Debug, Clone)]
 pub struct AgentPlan {
-    /// Which.
     pub key: AgentKey,
-    /// The job as this agent sees it: a worker's names the model that was chosen for it.
+    /// The job's spec as this agent sees it. For a worker, it names the chosen model.
     pub spec: Arc<JobSpec>,
-    /// Number of the task's next step.
+    /// The sequence number of the task's next step.
     pub next_seq: u32,
-    /// The round of work and review, from 0; for a planner the number of its proposals that were refused.
+    /// The round of work and review, from 0. For a planner, the number of its rejected proposals.
     pub round: u32,
-    /// How often work that was refused may be mended.
+    /// Maximum number of times that rejected work may be revised.
     pub rounds_max: u32,
-    /// Whether its model is the fallback of another one.
+    /// Whether the agent's model is the fallback for another model.
     pub is_fallback: bool,
-    /// Whether its output limit must not be lowered.
+    /// Whether the agent's output limit must not be lowered.
     pub needs_full_limit: bool,
-    /// Tells its requests from equal ones that must not share a cached answer.
+    /// Distinguishes the agent's requests from identical ones that must not share a cached response.
     pub sample: u64,
-    /// The supervisors that it runs under, the outermost first.
+    /// The branch supervisors that the agent runs under, outermost first.
     pub branches: Vec<String>,
-    /// What its task is like, for the guards of its tool calls.
+    /// The task's scope and attributes, used to match guards against its tool calls.
     pub setting: Arc<Setting>,
-    /// What it has to do.
     pub task: AgentTask,
 }
 
-/// What an agent has to do.
+/// The work assigned to an agent.
 #[derive(Debug, Clone)]
 pub enum AgentTask {
     /// Write a plan.
     Plan(Box<PlannerTask>),
-    /// Turn a task into an artifact.
+    /// Produce a task's artifact.
     Work(Box<WorkerTask>),
-    /// Review a version of one.
+    /// Review a version of an artifact.
     Review(Box<CriticTask>),
 }
 
 impl AgentTask {
-    /// The role whose work is done or reviewed; nothing for a plan.
+    /// Returns the role whose work is produced or reviewed, or `None` for a planner.
     pub fn role(&self) -> Option<&str> {
         match self {
             Self::Plan(_) => None,
@@ -72,7 +70,7 @@ impl AgentTask {
     }
 }
 
-/// The receipt of an agent. Each model that takes a task over is a worker of its own.
+/// Returns the ID of an agent's receipt. After an escalation, the new model's worker has a separate receipt.
 pub(super) fn receipt_of(job: &JobState, key: AgentKey) -> ReceiptId {
     match key.kind {
         AgentKind::Worker => worker_of(job, key.task_id),
@@ -80,22 +78,23 @@ pub(super) fn receipt_of(job: &JobState, key: AgentKey) -> ReceiptId {
     }
 }
 
-/// The receipt of a task's worker.
+/// Returns the receipt ID of a task's current worker.
 pub(super) fn worker_of(job: &JobState, task_id: TaskId) -> ReceiptId {
     let task = job.tasks.get(&task_id);
     worker_receipt(task_id, task.map_or(0, |task| task.refused_tiers.len()))
 }
 
-/// What is on record of an agent's receipt.
+/// Returns the journaled state of an agent's receipt.
 pub(super) fn receipt_state(job: &JobState, key: AgentKey) -> Option<&ReceiptState> {
-    // An id is a hash, and a job whose tasks ask no model has no receipt to look for.
+    // Avoid hashing an ID if the job has no receipts, as when no task calls a model.
     if job.receipts.is_empty() {
         return None;
     }
     job.receipts.get(&receipt_of(job, key))
 }
 
-/// The model that the receipt of a worker names, or else the one that has taken its task over.
+/// Returns the model chosen for a worker: its node's pinned model, else the one in its receipt, else the one that the
+/// task escalated to.
 pub(super) fn routed(job: &JobState, key: AgentKey) -> Option<&ModelName> {
     if job.rows.has_other_model {
         return None;
@@ -109,13 +108,13 @@ pub(super) fn routed(job: &JobState, key: AgentKey) -> Option<&ModelName> {
     })
 }
 
-/// With how much less than usual a task is worked on.
+/// Returns a task's degradation level.
 pub(super) fn level_of(job: &JobState, task_id: TaskId) -> Level {
     let task = job.tasks.get(&task_id);
     task.map_or(Level::Usual, |task| task.level)
 }
 
-/// The models between which a worker at this level is routed: the smallest one alone where it has less than usual.
+/// Returns the models that a worker may be routed to. From `Level::SmallModels` on, that is only the smallest one.
 pub(super) fn models_of<'a>(spec: &'a JobSpec, role: Option<&'a RoleSpec>, level: Level) -> &'a [ModelName] {
     let models = spec.models_of(role);
     if level >= Level::SmallModels {
@@ -124,7 +123,7 @@ pub(super) fn models_of<'a>(spec: &'a JobSpec, role: Option<&'a RoleSpec>, level
     models
 }
 
-/// The model of a worker at this level for which none was chosen.
+/// Returns the model that a worker uses at this degradation level if none was chosen.
 pub(super) fn usual_model<'a>(spec: &'a JobSpec, role: Option<&'a RoleSpec>, level: Level) -> &'a ModelName {
     match models_of(spec, role, level) {
         [smallest] => smallest,
@@ -132,7 +131,7 @@ pub(super) fn usual_model<'a>(spec: &'a JobSpec, role: Option<&'a RoleSpec>, lev
     }
 }
 
-/// The node whose work a `check` node checks again, by its position.
+/// Returns the index of the plan node whose work the `check` node at `index` verifies.
 pub(super) fn verified_node(job: &JobState, index: usize) -> Option<usize> {
     let plan = job.plan.as_ref()?;
     let node = plan.nodes.get(index)?;
@@ -141,7 +140,7 @@ pub(super) fn verified_node(job: &JobState, index: usize) -> Option<usize> {
     indexes.find(|dep| plan.nodes[*dep].has_agent())
 }
 
-/// The role whose work the agents of a task make or review.
+/// Returns the role whose work a task's agents produce or review.
 pub(super) fn author_of(job: &JobState, task_id: TaskId) -> Option<&str> {
     let (index, node) = job.node_of(task_id)?;
     if node.kind != NodeKind::Check {
@@ -151,7 +150,7 @@ pub(super) fn author_of(job: &JobState, task_id: TaskId) -> Option<&str> {
     plan.nodes[verified_node(job, index)?].role.as_deref()
 }
 
-/// The work that a `check` node checks again: its dependency's output, of any role.
+/// Returns the work that a `check` node verifies: the output of its dependency, whichever role produced it.
 pub(super) fn verified_subject(job: &JobState, index: usize, roles: &Roles) -> Option<Subject> {
     let dep = verified_node(job, index)?;
     let role = job.plan.as_ref()?.nodes[dep].role.as_ref()?;
@@ -159,7 +158,7 @@ pub(super) fn verified_subject(job: &JobState, index: usize, roles: &Roles) -> O
     let task_id = *job.nodes[dep].tasks.first()?;
     let task = job.tasks.get(&task_id)?;
     let output = task.output?;
-    // What has come of a proposal is no version of its task.
+    // A version merged from a proposal does not count as one of the task's own.
     let is_own = |version: &&Arc<ArtifactVersion>| version.body == output && version.change.is_none();
     let posted = task.versions.last().filter(is_own);
     Some(Subject {
@@ -176,7 +175,7 @@ pub(super) fn verified_subject(job: &JobState, index: usize, roles: &Roles) -> O
     })
 }
 
-/// Outputs of the agents that a node builds on, with all changes that were made before it.
+/// Returns the outputs that a node receives from its dependencies, including all changes made before that node.
 pub(super) fn inputs(job: &JobState, node: &PlanNode) -> Vec<Digest> {
     let deps = node.deps.iter().filter_map(|dep| job.node_index(dep));
     let makers = deps.filter(|index| {
@@ -186,8 +185,8 @@ pub(super) fn inputs(job: &JobState, node: &PlanNode) -> Vec<Digest> {
     outputs_for(job, node, makers)
 }
 
-/// What the job's tasks have covered of its documents so far, as far as it concerns a node: other subplans read for
-/// themselves.
+/// Returns the job's document coverage so far, as relevant to the node `asking`. Other subplans are excluded, because
+/// they read separately.
 pub(super) fn covered(job: &JobState, asking: Option<&PlanNode>) -> Covered {
     let mut covered = Covered::default();
     let Some(plan) = job.plan.as_ref() else {

@@ -1,4 +1,4 @@
-//! The child jobs of a table: how many run at once, and what each is given.
+//! The child jobs of a table: how many run concurrently, and which batch each one gets.
 
 use std::sync::Arc;
 
@@ -7,14 +7,15 @@ use anthill_contracts::job::rows::RowPlacement;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::JobState;
 
-/// The fewest agents that are worth a child of their own, and the most children at once.
+/// Minimum number of agents per child job, and maximum number of concurrent child jobs.
 const AGENTS_PER_CHILD: u32 = 8;
 const CHILDREN_MAX: u32 = 16;
 
-/// The number of first rows whose failure pauses a job. Each retry multiplies it, so that a table with a bad start can finish.
+/// A job pauses if this many of its first rows fail. Each retry multiplies the limit, so that a table with a bad start
+/// can finish.
 const FAILURES_MAX: usize = 10;
 
-/// Returns the number of children that run at once. They share `work.workers_max`.
+/// Returns the number of child jobs that run concurrently. They share `work.workers_max`.
 pub(super) fn children_at_once(spec: &JobSpec) -> u32 {
     let batches = spec
         .table()
@@ -25,7 +26,7 @@ pub(super) fn children_at_once(spec: &JobSpec) -> u32 {
         .clamp(1, CHILDREN_MAX)
 }
 
-/// Returns the number of first rows whose failure pauses a job; 0 if none does.
+/// Returns the number of initial row failures that pause the job, or 0 if there is no such limit.
 pub(super) fn failures_max(job: &JobState) -> usize {
     let counts = job.row_counts();
     let first = match job

@@ -1,4 +1,5 @@
-//! Reserving budget for steps, deferring those that must wait, lowering output limits, and pausing at a limit.
+//! Budget reservations for steps: granting, queueing and rejecting them, lowering output limits, and pausing at a
+//! limit.
 
 use anthill_actors::agent::{AgentCommand, AgentKey, Reservation};
 use anthill_contracts::id::{StepId, TaskId};
@@ -20,7 +21,7 @@ impl<B: Bugs> Lead<B> {
         self.leave_enclosing_write(from.task_id);
         if let LeadState::Closing(closing) = &self.state {
             let dimension = closing.dimension().unwrap_or(Dimension::Steps);
-            // Where agents are what is used up, those that were started still work: they are paid for.
+            // If the agent limit is what ran out, running agents may continue, because they are already paid for.
             let works_on = dimension == Dimension::Agents && !self.stopping;
             if !works_on || self.reserve(from, wanted, wanted.amount).is_err() {
                 self.refuse(from, step_id, dimension);
@@ -28,7 +29,7 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         let amount = self.shares().fit_own_shares(from, wanted);
-        // A step with a reservation was granted before.
+        // A step that already has a reservation was granted earlier.
         let is_kept = !self.record.job.ledger.holds(step_id) && self.ladder().keeps_steps(from);
         let room = if is_kept {
             Room::None(Dimension::Steps)
@@ -57,8 +58,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Reserves a local read. If it fits, its agent takes it at once, and the reservation is written with the job's next frame:
-    /// usually the one that records the step, which then costs one sync instead of two.
+    /// Reserves a local read. If it fits, the agent proceeds at once and the reservation is written with the job's next
+    /// frame. That frame usually records the step too, so the read costs one sync instead of two.
     pub(super) fn on_reserve_read(&mut self, from: AgentKey, wanted: Reservation) {
         let events = self.record.outbox.events.len();
         let held = self.record.outbox.held.len();
@@ -74,8 +75,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Reserves a model call beside others of its task, if all of it fits and no other step waits. Else its agent asks again when
-    /// one of them has ended.
+    /// Reserves a model call that runs concurrently with others of its task, if it fits in full and no other step is
+    /// waiting. Otherwise the agent retries when one of those calls ends.
     pub(super) fn on_reserve_beside(&mut self, from: AgentKey, wanted: Reservation) {
         let is_granted = self.state == LeadState::Working
             && self.deferred.is_empty()
@@ -87,7 +88,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Releases what a program's earlier run has reserved for calls beside each other. Its next run gives them other ids.
+    /// Releases the reservations that a program's earlier run made for concurrent calls. Its next run gives those calls
+    /// different IDs.
     pub(super) fn release_beside(&mut self, task_id: TaskId) {
         let job = &self.record.job;
         if job.ledger.task_reserved(task_id).is_zero() || self.is_model(task_id) {
@@ -104,7 +106,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the words that name the provider's error, if a task's latest model calls have failed at a cost.
+    /// Returns a message suffix that names the provider's error, if any task's latest model calls failed and were
+    /// charged.
     pub(super) fn failed_tries(&self) -> Option<String> {
         self.record.job.tasks.values().find_map(|task| {
             let failures = task.steps.iter().rev().map_while(|step| {
@@ -120,7 +123,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Whether a refused step may fit once other steps have ended.
+    /// Whether a rejected reservation may fit once other steps have ended.
     fn may_wait(&self, from: AgentKey, refusal: Refusal) -> bool {
         refusal.owner == LimitOwner::Job && self.shares().may_come_back(from, refusal.dimension)
     }
@@ -130,7 +133,7 @@ impl<B: Bugs> Lead<B> {
             .hold(LeadStep::Tell(from, AgentCommand::Refused(step_id, dimension)));
     }
 
-    /// Sets a step's worst case aside and lets its agent take it, if the budget has room.
+    /// Reserves a step's worst-case cost and grants the step to its agent, if the budget allows.
     fn reserve(&mut self, from: AgentKey, wanted: Reservation, amount: Amount) -> Result<(), Refusal> {
         let task_id = from.task_id;
         let step_id = wanted.step_id;
@@ -157,14 +160,14 @@ impl<B: Bugs> Lead<B> {
         Ok(())
     }
 
-    /// Asks again for what did not fit, in the order in which it was asked for.
+    /// Retries the waiting reservations in request order.
     pub(super) fn retry_deferred(&mut self) {
         while let Some((from, wanted)) = self.deferred.pop_front() {
             if !self.phases.works(from) {
                 continue;
             }
             self.on_reserve(from, wanted);
-            // It waits again, now at the end: the place at the front is its own.
+            // The request was queued again at the back, so move it to the front.
             if self.deferred.back().is_some_and(|(last, ..)| *last == from) {
                 self.deferred.rotate_right(1);
                 return;
@@ -172,14 +175,15 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Refuses what still waits: the job takes no new step.
+    /// Rejects the waiting reservations, because the job takes no new steps.
     pub(super) fn refuse_deferred(&mut self) {
         for (from, wanted) in std::mem::take(&mut self.deferred) {
             self.on_reserve(from, wanted);
         }
     }
 
-    /// Records that a limit was reached, and pauses with what there is. `refused` is a task and the least that it needs.
+    /// Records that a budget limit was reached, and pauses the job with its partial result. `refused` is the rejected
+    /// task and the minimum amount that it needs.
     pub(super) fn exhaust(&mut self, refused: Option<(TaskId, Amount)>, dimension: Dimension) {
         if self.state != LeadState::Working {
             return;
@@ -197,7 +201,8 @@ impl<B: Bugs> Lead<B> {
         );
     }
 
-    /// Records that the wall time is used up. Calls that were let end on another limit have no more time either.
+    /// Handles the end of the wall time budget. Calls that were being allowed to finish after another limit are stopped
+    /// too.
     pub(super) fn on_wall_over(&mut self) {
         if !self.record.is_wall_over() {
             return;

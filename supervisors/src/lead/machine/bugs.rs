@@ -1,16 +1,16 @@
-//! Decisions that are wrong on purpose, so that the simulator can show that it would find them.
+//! Mutants: deliberately wrong decisions, used to show that the simulator detects them.
 //!
-//! The lead carries them as a type: the one that ships carries [`NoBugs`], and nothing of this is in the program.
+//! The lead takes them as a type parameter. Production code uses [`NoBugs`], so they are compiled out.
 
 use std::fmt;
 
-/// Which decisions of a lead are wrong.
+/// Selects which of a lead's mutants are enabled.
 pub trait Bugs: fmt::Debug + Clone {
-    /// The bugs that are planted.
+    /// Returns the enabled mutants.
     fn planted(&self) -> LeadBugs;
 }
 
-/// No decision is wrong that anybody knows of.
+/// The production configuration, with all mutants disabled.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoBugs;
 
@@ -27,59 +27,59 @@ impl Bugs for LeadBugs {
     }
 }
 
-/// Bugs to plant, each on or off.
+/// A switch for each mutant.
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each bug is on or off by itself")]
 pub struct LeadBugs {
-    /// Lets held steps go before their frame is durable.
+    /// Issues deferred actions before their frame is durable.
     pub acknowledge_before_sync: bool,
-    /// Lets steps go that wait for the next frame when the one before it is durable.
+    /// Issues the actions deferred for the next frame as soon as the previous frame is durable.
     pub acknowledges_ahead: bool,
-    /// Forgets what earlier leads have asked the knowledge.
+    /// Ignores the recalls that earlier leads made.
     pub recall_again: bool,
-    /// Asks for what is known now, whatever was known when the job began.
+    /// Recalls from the current knowledge instead of the job's snapshot.
     pub recall_past_cut: bool,
-    /// Draws for a task by its id.
+    /// Seeds a task's random choices from its ID.
     pub seed_by_task_id: bool,
-    /// Calls a job a success of which documents could not be read.
+    /// Reports success even though some documents could not be read.
     pub succeeds_in_part: bool,
-    /// Does not write anew what was built on documents that have changed.
+    /// Does not redo work that was built on documents that have changed.
     pub keeps_outdated: bool,
-    /// Gives a writer all reports but one.
+    /// Omits one of a writer's inputs.
     pub forgets_input: bool,
-    /// Does not tell a writer what was covered.
+    /// Omits the document coverage from a writer's input.
     pub forgets_coverage: bool,
-    /// Starts agents without the steps that they have taken.
+    /// Starts agents without their recorded steps.
     pub forgets_steps: bool,
-    /// Starts a blackboard without the last version that it should know.
+    /// Starts a blackboard without the last recorded version.
     pub forgets_version: bool,
-    /// Has the first version of an artifact reviewed, and not the newest.
+    /// Reviews the first version of an artifact instead of the newest.
     pub reviews_first_version: bool,
-    /// Asks what others have learned of some other kind of document.
+    /// Recalls knowledge for the wrong kind of document.
     pub recalls_for_other_kind: bool,
-    /// Looks earlier work up by what its document is called, whatever is in it.
+    /// Looks up earlier work by document name, ignoring the content.
     pub memo_without_content: bool,
-    /// Puts into a partial result what was built on documents that have changed.
+    /// Includes work built on changed documents in a partial result.
     pub shows_outdated: bool,
-    /// Sets the worst case of an unfinished step aside once more when it is asked for again, and never gives that back.
+    /// Reserves an unfinished step's worst case again when it is requested again, and never releases it.
     pub leaks_reservation: bool,
-    /// Takes a stalled attempt for one that crashed: the next agent reads the steps back that led nowhere.
+    /// Treats a stalled attempt as a crashed one, so the next agent replays the steps that stalled.
     pub keeps_stalled_steps: bool,
-    /// Has a larger model take a task over for any failure, also one that says nothing of the work.
+    /// Escalates to a larger model on any failure, even one that is unrelated to the quality of the work.
     pub climbs_unrefused: bool,
-    /// Has the usual model work on a task again that a larger one has taken over.
+    /// Runs an escalated task on the default model again.
     pub steps_down: bool,
-    /// Lets searches begin for which the budget has no room.
+    /// Allows searches that exceed the budget.
     pub overshoots_searches: bool,
-    /// Tells people that their answers are taken in before that is durable.
+    /// Acknowledges a person's answer before it is durable.
     pub replies_at_once: bool,
-    /// Goes on leading a job that waits for nothing but answers.
+    /// Keeps the lead running when the job is only waiting for answers.
     pub leads_while_waiting: bool,
-    /// Does not book what a model may have cost that was asked for an agent which has crashed.
+    /// Does not charge the open model calls of a crashed agent.
     pub forgets_calls: bool,
-    /// Has a write sent before its preparation is durable.
+    /// Sends a write before its preparation is durable.
     pub sends_before_prepare: bool,
-    /// Resends a write with another key.
+    /// Resends a write with a different idempotency key.
     pub new_key_on_retry: bool,
     /// Accepts an approval that was given under another rule.
     pub approval_not_bound: bool,

@@ -1,4 +1,4 @@
-//! A person's answer on a call, and the checks that it must pass before it is recorded.
+//! Validation of a person's answer about a tool call: an approval verdict, or the resolution of a write in doubt.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
@@ -14,38 +14,35 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::caller_id;
 use serde::{Deserialize, Serialize};
 
-/// The result of a write that a person has confirmed without giving one.
+/// The result recorded for a write that a person confirms without supplying a result.
 const CONFIRMED: &str = r#"{"confirmed":true}"#;
 
-/// A person's answer on a call.
+/// A person's answer about a tool call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallAnswer {
-    /// The call.
     pub call_id: ToolCallId,
-    /// The caller, who has the permission to answer for the job's tenant.
+    /// The caller who answered. They are authorized to answer for the job's tenant.
     pub by: String,
-    /// The answer.
     pub kind: CallAnswerKind,
 }
 
-/// The two kinds of answer on a call.
+/// The content of a [`CallAnswer`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallAnswerKind {
-    /// An answer to a request for approval.
+    /// An answer to an approval request.
     Approval {
-        /// The request that the approver has seen.
+        /// The request that the approver saw.
         approval_id: ApprovalId,
-        /// The answer.
         verdict: Verdict,
-        /// Whether the operator lets the submitter approve.
+        /// Whether the operator allows the job's submitter to approve its calls.
         allows_self_approval: bool,
     },
-    /// The resolution of an effect in doubt.
+    /// The resolution of a write in doubt.
     Resolution(Resolution),
 }
 
 impl CallAnswer {
-    /// Returns the event that records it, with the blob that the event names, or the reason why the job does not accept it.
+    /// Validates the answer against the job. Returns the event that records it and any blob that the event refers to.
     pub fn record(&self, job: &JobState, now: Timestamp) -> Result<(JobEvent, Option<Blob>), UserError> {
         let call_id = self.call_id;
         let entry = job.calls.get(call_id);
@@ -109,7 +106,7 @@ impl CallAnswer {
         else {
             return closed("was replaced, because the call or its rule has changed");
         };
-        // Every approver may deny, so a request whose named approvers are gone can still be closed.
+        // Any approver may deny, so that a request can still be closed if its named approvers are gone.
         let approvers = &approval.terms.approvers;
         let is_denial = matches!(verdict, Verdict::Deny(_));
         if entry.state != CallState::Waiting {

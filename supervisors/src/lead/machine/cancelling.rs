@@ -1,7 +1,7 @@
-//! Cancelling attempts and subtasks while the job continues.
+//! Cancellation of attempts and subtasks while the job continues.
 //!
-//! A model call that is under way costs money whether or not anybody waits for it. It may end within a period of grace, and is then
-//! charged at its real cost; otherwise it is charged at its reservation.
+//! An in-flight model call costs money even if its result is no longer needed. If it ends within a grace period, it is
+//! charged at its actual cost. Otherwise it is charged at its reservation.
 
 use anthill_actors::agent::{AgentEvent, AgentKey};
 use anthill_contracts::id::TaskId;
@@ -14,7 +14,7 @@ use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
-    /// Drops these nodes with their open subtasks, stops their agents, and releases their reservations.
+    /// Drops the given plan nodes and their open subtasks, stops their agents, and releases their reservations.
     pub(super) fn cancel_parts(&mut self, nodes: Vec<usize>, grace_ms: u64, reason: &str) {
         if nodes.is_empty() {
             return;
@@ -61,7 +61,7 @@ impl<B: Bugs> Lead<B> {
                 .any(|(owner, step_id, _)| owner == task_id && ledger.is_asked(step_id))
     }
 
-    /// Stops the agent of a cancelled task, and charges the calls whose end it will not report.
+    /// Stops a cancelled task's agent, and charges the calls that it will never report.
     pub(super) fn dismiss(&mut self, task_id: TaskId) {
         self.leftovers.remove(&task_id);
         self.record.book_lost(Some(task_id));
@@ -77,7 +77,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Handles a report of an agent whose task is cancelled: only the end of its model call matters.
+    /// Handles a report from a cancelled task's agent. Only the outcome of its model call matters.
     pub(super) fn on_leftover(&mut self, from: AgentKey, news: AgentEvent) {
         match news {
             AgentEvent::Lowered(step_id, amount) => self.record.lower(from.task_id, step_id, amount),
@@ -90,7 +90,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Releases what an earlier lead still held for cancelled tasks.
+    /// Releases the reservations that an earlier lead left open for cancelled tasks.
     pub(super) fn release_cancelled(&mut self) {
         for index in 0..self.record.job.nodes.len() {
             if self.record.job.nodes[index].is_dropped() {

@@ -1,10 +1,12 @@
-//! Changes that tasks propose to the artifacts of others: what they begin with, and which node sees them.
+//! Changes that tasks propose to other tasks' artifacts: the base version of each, and which version a plan node sees.
 //!
-//! A node is handed an artifact as the nodes before it have left it, whatever others change later. So an agent that is
-//! started anew reads what the one before it has read. What others had merged before the last of these changes is in it as
-//! well; a node that stands behind all nodes that change the artifact sees the same whichever of them was faster. The choice
-//! rejected was to hand out the newest version: then a recorded answer could be taken for one to another text, and its
-//! merge would undo what others have done.
+//! A node receives an artifact as its predecessors left it, regardless of later changes, so a restarted agent reads the
+//! same text as the previous one. That version also includes whatever other tasks merged before the predecessors' last
+//! change. A node that follows all the nodes that change the artifact sees the same text, whichever of them finished
+//! first.
+//!
+//! The newest version is not used, because a recorded response could then be applied to a different text, and merging
+//! it would undo other tasks' changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,10 +22,10 @@ use anthill_contracts::job::task::TaskStatus;
 
 use super::parts::root_of;
 
-/// For each task that proposes a change the one that owns the artifact; nothing where there is none, or more than one.
+/// Maps each task that proposes a change to the task that owns the artifact, or to `None` if there is no unique owner.
 pub(super) type Owners = BTreeMap<TaskId, Option<TaskId>>;
 
-/// The owners for some tasks of a node; none where its role proposes no changes.
+/// Returns the artifact owners for the given tasks of a plan node. Empty if the node's role proposes no changes.
 pub(super) fn owners(job: &JobState, roles: &Roles, index: usize, tasks: &[TaskId]) -> Owners {
     let node = job.plan.as_ref().and_then(|plan| plan.nodes.get(index));
     let role = node
@@ -58,7 +60,8 @@ fn owners_for(job: &JobState, roles: &Roles, role: &str, tasks: &[TaskId]) -> Ow
         .zip(node)
         .and_then(|(plan, (_, node))| roles.changed_below(plan, node, role));
     let is_map = maker.is_some_and(|maker| maker.kind == NodeKind::Map);
-    // What a map has made belongs to the tasks on items of the same name, anything else to all tasks.
+    // A map task's output is matched to the tasks whose item has the same name. Any other output is shared by all
+    // tasks.
     let name_of = |task_id: &TaskId| {
         let item = job.tasks.get(&root_of(job, *task_id))?.item.as_ref()?;
         is_map.then(|| item.name())
@@ -83,8 +86,9 @@ fn proposes(roles: &Roles, node: &PlanNode) -> bool {
     role.is_some_and(|role| role.spec.proposes)
 }
 
-/// The change that a task is to propose to the artifact of this owner. Where its last proposal was refused, it begins
-/// with what that was held against; where it is done once more, with what it has made before.
+/// Returns the change that the task `by` is to propose to `owner`'s artifact. After a rejected proposal, its base is
+/// the version that the proposal was merged with. If the task is being redone, its base is the version that it last
+/// produced.
 pub(super) fn change(job: &JobState, by: TaskId, owner: TaskId) -> Option<Change> {
     let (_, node) = job.node_of(by)?;
     let written = job.tasks.get(&owner)?;
@@ -107,7 +111,8 @@ pub(super) fn change(job: &JobState, by: TaskId, owner: TaskId) -> Option<Change
     })
 }
 
-/// What other nodes have made, as a node is handed it: an artifact that several have changed comes once.
+/// Returns the outputs of the nodes `makers` as `node` receives them. An artifact that several of them changed appears
+/// only once.
 pub(super) fn outputs_for(
     job: &JobState,
     node: &PlanNode,
@@ -133,7 +138,7 @@ pub(super) fn outputs_for(
     outputs
 }
 
-/// The names of the nodes that have ended before a node begins.
+/// Returns the IDs of the nodes that end before `node` starts.
 fn before<'a>(job: &'a JobState, node: &'a PlanNode) -> BTreeSet<&'a str> {
     let plan = job.plan.iter();
     plan.flat_map(|plan| plan.before(node))
@@ -141,7 +146,7 @@ fn before<'a>(job: &'a JobState, node: &'a PlanNode) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// An artifact as the last change of these nodes has left it.
+/// Returns the digest of `owner`'s artifact after the last change made by any of `nodes`.
 fn body_for(job: &JobState, nodes: &BTreeSet<&str>, owner: &TaskState) -> Option<Digest> {
     let is_theirs = |version: &&Arc<ArtifactVersion>| {
         let by = version
@@ -154,7 +159,7 @@ fn body_for(job: &JobState, nodes: &BTreeSet<&str>, owner: &TaskState) -> Option
     changed.map(|version| version.body).or(owner.output)
 }
 
-/// What the accepted work of a task has become: of a proposal that is the artifact with the change in it.
+/// Returns the digest of a task's accepted work. For a proposal, that is the owner's artifact with the change merged.
 pub(super) fn accepted(job: &JobState, task_id: TaskId) -> Option<Digest> {
     let posted = job.tasks.get(&task_id)?.versions.last()?;
     let owner = posted

@@ -1,6 +1,7 @@
-//! A parent's orders for a child job, and the reports that it reads from that child's journal.
+//! The protocol between a parent and a child job: the parent's orders, and the reports that it derives from the child's
+//! journal.
 //!
-//! An order describes a state, not an action, so it may be delivered late or twice.
+//! An order describes a desired state rather than an action, so late or duplicate delivery is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,27 +33,28 @@ use super::inheritance::Inheritance;
 use super::parts::{PARTS_AUTHOR, lineage};
 use crate::lead::budgeted_job::BudgetedJob;
 
-/// The state that a parent wants for one run of a child.
+/// The desired state of one run of a child job.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ChildOrder {
-    /// The parent's task.
+    /// The parent's task that the child runs.
     pub task_id: TaskId,
-    /// The child.
+    /// The child's ID.
     pub job_id: JobId,
-    /// The last frame of its journal before this run.
+    /// The sequence number of the child's last frame before this run.
     pub after: u64,
-    /// Its first frame, unless it is known to have one.
+    /// The events of the child's first frame. Empty if that frame is known to exist.
     pub opening: Vec<JobEvent>,
-    /// Its limits, with the wall time of this run alone; `None` cancels it.
+    /// The child's limits, in which wall time covers only this run. `None` cancels the child.
     pub limits: Option<Limits>,
-    /// Whether it is to finish its model calls and pause.
+    /// Whether the child must finish its model calls and pause.
     pub pauses: bool,
-    /// The outcomes of its calls.
+    /// The outcomes of the child's relayed calls.
     pub answers: Vec<RelayedAnswer>,
 }
 
 impl ChildOrder {
-    /// Whether a child whose journal has this length and end still has the run before it or is within it.
+    /// Whether the ordered run has yet to start or is still in progress, given the child's last frame number, status
+    /// and reason.
     pub fn is_due(&self, seq: u64, status: JobStatus, reason: Option<ReasonCode>) -> bool {
         !status.is_terminal()
             && (self.limits.is_none()
@@ -62,34 +64,34 @@ impl ChildOrder {
     }
 }
 
-/// The outcome of a call that a relay task has made.
+/// The outcome of a call that a relay task made for a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RelayedAnswer {
     pub(super) caller: TaskId,
-    /// The call's id in the child.
+    /// The call's ID in the child job.
     pub call_id: ToolCallId,
     pub(super) output: Digest,
     pub(super) has_effect: bool,
 }
 
-/// The state of a child according to its journal.
+/// A child job's state according to its journal.
 #[derive(Debug, Clone)]
 pub struct ChildReport {
     pub(super) task_id: TaskId,
     pub(super) job_id: JobId,
     pub(super) after: u64,
     pub(super) seq: u64,
-    /// The name of the node that runs it, if that is known.
+    /// The name of the node that runs the child, if known.
     pub node: Option<String>,
     pub(super) usage: ChildUsage,
     pub(super) warnings: Vec<TaskWarning>,
-    /// The calls that it waits for, each with the name of its caller's plan node.
+    /// The relayed calls that the child is waiting for, each with the ID of its caller's plan node.
     pub calls: Vec<(Arc<RelayedCall>, String)>,
     pub(super) open_tasks: BTreeSet<TaskId>,
     pub(super) stop: Option<ChildStop>,
 }
 
-/// The end of a run.
+/// The way in which a child's run ended.
 #[derive(Debug, Clone)]
 pub(super) enum ChildStop {
     Succeeded {
@@ -97,15 +99,17 @@ pub(super) enum ChildStop {
         work: Option<(Arc<ArtifactVersion>, Option<Review>)>,
     },
     Failed(ReasonCode, String),
-    /// All its agents wait for the parent.
+    /// All of the child's agents are waiting for the parent.
     Waits,
     Exhausted(Dimension),
-    /// It has paused for a reason that pauses the parent too, unless that reason may have passed since.
+    /// The child paused. Holds the reason for pausing the parent too, unless the parent ordered the pause or the cause
+    /// may have cleared.
     Paused(Option<Closing>),
 }
 
 impl ChildReport {
-    /// Reads a child whose journal has `seq` frames. `is_recent` says that its run was seen to be open under this lead.
+    /// Builds a report for a child whose journal has `seq` frames. `is_recent` is true if this lead has seen the run
+    /// while it was open.
     pub fn of(order: &ChildOrder, child: &BudgetedJob, seq: u64, is_recent: bool) -> Self {
         let calls = child
             .waits
@@ -184,7 +188,7 @@ fn usage_of(child: &BudgetedJob) -> ChildUsage {
     }
 }
 
-/// Returns the obstacle with which a child pauses on its parent's order.
+/// Returns the blocker with which a child pauses when its parent orders it to.
 pub(super) fn parent_pauses() -> Obstacle {
     Obstacle::Other("its parent job has paused".to_owned())
 }
@@ -217,7 +221,7 @@ fn stop_of(child: &BudgetedJob, is_recent: bool) -> ChildStop {
     }
 }
 
-/// Returns the first frame of a task's child: the parent's specification, with that task as the whole plan.
+/// Returns the events of a child job's first frame: the parent's spec, with this task as the whole plan.
 pub(super) fn opening(
     job: &BudgetedJob,
     task_id: TaskId,
@@ -263,7 +267,8 @@ pub(super) fn opening(
         .map(|theirs| JobId::child(*theirs, task.base().times));
     let provenance = Box::new(Provenance {
         trial: None,
-        // A fork's child without a record names a job that does not exist, so that it does not reuse the work of other jobs either.
+        // If a fork's child has no counterpart in the forked job, point it at a nonexistent job, so that it does not
+        // reuse other jobs' work either.
         fork: job.fork().map(|_| ForkPoint {
             parent: forked.unwrap_or_else(|| JobId::child(task_id, u32::MAX)),
             at: None,

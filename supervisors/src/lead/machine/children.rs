@@ -1,7 +1,8 @@
-//! A parent's supervision of its child jobs: their starts, their budgets and their ends.
+//! A parent's supervision of its child jobs: starting them, granting budget, and handling their results.
 //!
-//! A child works in runs. The parent records a grant from its own budget before each run, and takes the rest back when the child has
-//! paused or ended. Only the parent starts a run, so a paused child needs no reservation. A crash of either does not end a run.
+//! A child works in runs. Before each run the parent journals a grant from its own budget, and it reclaims the
+//! remainder when the child pauses or ends. Only the parent starts a run, so a paused child needs no reservation. A run
+//! survives a crash of either job.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,20 +25,21 @@ use super::messages::{Cx, LeadStep};
 use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
-/// The factor by which a grant grows after it was too small.
+/// The factor by which a grant grows after it proved too small.
 const GRANT_GROWTH: u64 = 4;
 
-/// The least time between two charges within runs. They show people the cost, and a cluster that the parent makes progress.
+/// Minimum interval between interim charges for running children. These charges show users the cost, and show the
+/// cluster that the parent is making progress.
 const CHARGE_MS: u64 = 1000;
 
-/// A lead's links to its children. They end with the lead, and the next one makes them again from the journal.
+/// A lead's links to its child jobs. They are not persisted: the next lead rebuilds them from the journal.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ChildLinks {
-    /// The tasks whose child is due for a run.
+    /// The tasks whose child is waiting for a run.
     pub(super) queue: VecDeque<TaskId>,
-    /// The latest order for each child that runs or is being cancelled, and its latest report.
+    /// The latest order and report for each child that is running or being cancelled.
     links: BTreeMap<TaskId, (Arc<ChildOrder>, Option<Box<ChildReport>>)>,
-    /// The least grant that may pay for the next step of a child that has reached a limit.
+    /// For each child that reached a limit, the smallest grant that might cover its next step.
     needs: BTreeMap<TaskId, Amount>,
     charged_at: Timestamp,
 }
@@ -49,7 +51,8 @@ impl ChildLinks {
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Whether a task runs as a child job. One that depends on more than a child can be given runs in this job.
+    /// Whether a task runs as a child job. A task that needs state that a child cannot be given runs in this job
+    /// instead.
     pub(super) fn spreads(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         let Some(((_, node), plan)) = job.node_of(task_id).zip(job.plan.as_ref()) else {
@@ -59,7 +62,7 @@ impl<B: Bugs> Lead<B> {
             return job.has_batches() && node.part.is_none();
         }
         let task = &job.tasks[&task_id];
-        // A child would get neither a person's objections nor the writes of earlier attempts.
+        // A child would receive neither a person's objections nor the writes of earlier attempts.
         let is_untouched = || {
             !task.has_begun()
                 && task.objections().next().is_none()
@@ -76,7 +79,7 @@ impl<B: Bugs> Lead<B> {
                     .all(|subplan| subplan.budget == Limits::default())
     }
 
-    /// Returns what the running children have reported beyond what is charged.
+    /// Returns the spending that running children have reported but that is not charged yet.
     pub(super) fn spent_by_children(&self) -> Amount {
         let reports = self
             .children
@@ -93,7 +96,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Starts the runs that are due, and brings the orders of all children up to date.
+    /// Updates the orders of all children, and starts queued runs.
     pub(super) fn supervise_children(&mut self, cx: Cx) {
         self.charge_children();
         for task_id in self.record.job.children.open.clone() {
@@ -139,7 +142,8 @@ impl<B: Bugs> Lead<B> {
         )
     }
 
-    /// Returns a child's share of what is left. If that is too little, it waits for other reservations, or the job pauses.
+    /// Returns a child's share of the remaining budget. If too little remains, returns `None`, and pauses the job
+    /// unless other work may still release budget.
     fn grant(&mut self, cx: Cx, task_id: TaskId) -> Option<Amount> {
         let job = &self.record.job;
         let start = Amount {
@@ -159,7 +163,7 @@ impl<B: Bugs> Lead<B> {
             }
             return None;
         }
-        // One share stays with the parent's own agents.
+        // One share is left for the parent's own agents.
         let shares =
             1 + (self.children.links.len() + self.children.queue.len()).min(self.children_max()) as u64;
         Some(Amount::from_fn(|dimension| {
@@ -207,7 +211,7 @@ impl<B: Bugs> Lead<B> {
         });
     }
 
-    /// Moves what the running children have reported from their grants to the job's cost.
+    /// Moves the spending that running children have reported from their grants to the job's cost.
     fn charge_children(&mut self) {
         if self.record.now.0 < self.children.charged_at.0 + CHARGE_MS {
             return;
@@ -248,7 +252,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a relay task has to wait, because its caller is not known to want its call still. The next report settles that.
+    /// Whether a relay task must wait because its caller is not known to still want the call. The child's next report
+    /// decides.
     pub(super) fn is_unconfirmed(&self, relay: TaskId) -> bool {
         let job = &self.record.job;
         let Some((call, parent)) = job.children.call_of(relay).zip(job.parent_of(relay)) else {
@@ -264,7 +269,7 @@ impl<B: Bugs> Lead<B> {
             || matches!(&job.children.of[&parent].phase, ChildPhase::Paused(relays) if relays.contains(&relay));
         let is_wanted =
             is_awaited && self.wants_child(parent) && call.until.is_none_or(|until| until > self.record.now);
-        // A write that was sent has to be settled in any case.
+        // A write that was already sent must be settled regardless.
         let was_sent = job.calls.of_task(relay).any(|entry| {
             entry.seq as usize >= job.tasks[&relay].steps.len()
                 && !matches!(entry.state, CallState::Allowed | CallState::Waiting)
@@ -272,7 +277,8 @@ impl<B: Bugs> Lead<B> {
         !is_wanted && !was_sent
     }
 
-    /// Whether the job cannot end its run yet. It leaves its children running only if its node stops.
+    /// Whether the job must wait for its children before it ends its run. Children are left running only if the node is
+    /// stopping.
     pub(super) fn awaits_children(&self) -> bool {
         self.pauses_children() && !self.children.links.is_empty()
             || self.state == LeadState::Closing(Closing::Cancel) && !self.record.job.children.open.is_empty()
@@ -282,7 +288,7 @@ impl<B: Bugs> Lead<B> {
         matches!(&self.state, LeadState::Closing(closing) if !closing.does_not_wait() && *closing != Closing::Drain)
     }
 
-    /// Whether the work of a task's child still counts.
+    /// Whether the work of a task's child is still needed.
     fn wants_child(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         let task = &job.tasks[&task_id];
@@ -373,7 +379,7 @@ impl<B: Bugs> Lead<B> {
             return;
         };
         self.children.links.remove(&task_id);
-        // A new lead queues the task, and its child may end before a slot is free.
+        // A new lead queues the task, and the child may end before the task gets a slot.
         self.phases.leave(task_id, TaskPhase::Queued);
         let phase = match stop {
             ChildStop::Waits => ChildPhase::Paused(relays),

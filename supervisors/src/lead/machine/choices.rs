@@ -1,4 +1,4 @@
-//! The outcome of a choice that was made at submission: how well the work that it concerned went, and what that cost.
+//! Scores the choices made at submission, based on the quality and cost of the affected work.
 
 use anthill_contracts::id::{ReceiptId, TaskId};
 use anthill_contracts::job::budget::Amount;
@@ -12,7 +12,7 @@ use super::parts::{maker_of, nodes_where, tasks_of, with_subtasks};
 
 const SCORE_FULL: u32 = 1000;
 
-/// Returns the choice that a receipt is for.
+/// Returns the choice that a receipt belongs to.
 pub(super) fn choice_of(job: &JobState, receipt_id: ReceiptId) -> Option<&Choice> {
     let mut choices = job.choices.iter().enumerate();
     choices.find_map(|(position, choice)| {
@@ -20,12 +20,13 @@ pub(super) fn choice_of(job: &JobState, receipt_id: ReceiptId) -> Option<&Choice
     })
 }
 
-/// Returns the nodes that a choice concerns. A subplan adds a prefix to the names of its nodes, and its later rounds a suffix.
+/// Returns the plan nodes that a choice affects. A subplan adds a prefix to its nodes' IDs, and its later rounds add a
+/// suffix.
 fn concerned(job: &JobState, choice: &Choice) -> Vec<usize> {
     let is_named = |node: &PlanNode, name: &str| {
         node.id == name || node.within.is_some() && format!("{}-", node.id).contains(&format!("-{name}-"))
     };
-    // Another plan of the bundle may have a node of the same name.
+    // Another plan in the bundle may have a node with the same name.
     let has_taken = |node: &PlanNode| match choice.subject {
         Subject::Shape => node.has_agent(),
         Subject::Form => node.debate.is_some(),
@@ -36,10 +37,11 @@ fn concerned(job: &JobState, choice: &Choice) -> Vec<usize> {
     })
 }
 
-/// Returns the score of a choice: for a node the mean of its tasks, and for a job that of its last one, or 0 if it has failed.
+/// Returns a choice's score. For a plan node, that is the mean score of its tasks. For the whole job, it is the last
+/// task's score, or 0 if the job failed.
 pub(super) fn score(job: &JobState, choice: &Choice) -> Option<u16> {
     let nodes = concerned(job, choice);
-    // Work that was reused shows neither how well a choice does nor what it costs.
+    // Reused work shows neither how well a choice performs nor what it costs.
     let is_reused = |task_id: &TaskId| {
         let task = &job.tasks[task_id];
         let mut details = task.steps.iter().filter_map(|step| step.details.as_ref());
@@ -67,7 +69,7 @@ pub(super) fn score(job: &JobState, choice: &Choice) -> Option<u16> {
         };
         let has_failed = job.plan.as_ref()?.iter().enumerate().any(is_fatal);
         let is_complete = nodes.iter().all(|index| job.nodes[*index].is_complete());
-        // A job that a provider has failed says nothing of its shape.
+        // A failure caused by a provider is no evidence about the job's shape.
         if has_failed {
             scores.contains(&0).then_some(0)?
         } else {
@@ -97,7 +99,7 @@ fn score_of_task(job: &JobState, task_id: TaskId) -> Option<u32> {
     }
 }
 
-/// Returns these nodes with their attempts and subtasks.
+/// Returns the given nodes with their attempts and subtasks.
 fn with_parts(job: &JobState, nodes: &[usize]) -> Vec<usize> {
     let is_owned = |node: &PlanNode| {
         let owner = node.within.as_ref().and_then(|owner| job.node_index(owner));
@@ -106,7 +108,8 @@ fn with_parts(job: &JobState, nodes: &[usize]) -> Vec<usize> {
     with_subtasks(job, [nodes.to_vec(), nodes_where(job, is_owned)].concat())
 }
 
-/// Returns the tokens of a choice: those of the job, or the mean of a node's tasks with their attempts and subtasks.
+/// Returns the tokens attributed to a choice: the job's total, or the mean over a node's tasks, including their
+/// attempts and subtasks.
 pub(super) fn spent(job: &JobState, choice: &Choice) -> Spent {
     let nodes = concerned(job, choice);
     let (total, runs) = if choice.node.is_none() {

@@ -19,7 +19,7 @@ use super::reading::ReadingPhase;
 use super::{Bugs, Lead, approvals, questions};
 
 impl<B: Bugs> Lead<B> {
-    /// Whether an agent alone writes the result of a conversation's turn.
+    /// Whether this agent is the sole writer of a conversation turn's reply.
     pub(crate) fn writes_reply(&self, key: AgentKey) -> bool {
         let is_turn = self
             .job()
@@ -67,7 +67,7 @@ impl<B: Bugs> Lead<B> {
         self.finish(cx);
     }
 
-    /// Whether a job that is about to pause has nothing to resume.
+    /// Whether a job that is about to pause would have nothing left to do on resume.
     fn has_nothing_left(&self) -> bool {
         let compensates = || {
             let has_failed = self.standing().first_unsound().is_some();
@@ -89,7 +89,7 @@ impl<B: Bugs> Lead<B> {
         }
         match self.standing().first_unsound() {
             None => {
-                // A planner was about to change a plan that has come right without it.
+                // A planner may have been about to repair a plan that has since succeeded without it.
                 self.cancel_open_tasks(ReasonCode::Cancelled);
                 let output = self.standing().final_output();
                 let wall_ms = cx.run_ms;
@@ -99,7 +99,7 @@ impl<B: Bugs> Lead<B> {
                     .filter(|_| !self.bugs.planted().succeeds_in_part);
                 self.record.emit(match unread {
                     None => JobEvent::JobSucceeded { output, wall_ms },
-                    // The result is whole and checked, and not made of all that was asked for.
+                    // The result is complete and checked, but some of the requested documents were not read.
                     Some(detail) => {
                         Pause::new(ReasonCode::DocumentsUnread, detail).event(output, wall_ms, None)
                     }
@@ -124,8 +124,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Pauses the job where nothing is left to do but to wait for answers of people: that needs no lead. Only once
-    /// everything is durable, so that what is asked of a lead that has just begun comes before that.
+    /// Pauses the job if it is only waiting for people's answers, which needs no lead. This happens only once all
+    /// events are durable, so that requests sent to a newly started lead are handled first.
     pub(super) fn pause_for_answers(&mut self, cx: Cx) {
         let looks = |reading: &ReadingPhase| matches!(reading, ReadingPhase::Asked(_));
         let is_busy = self.bugs.planted().leads_while_waiting
@@ -140,7 +140,7 @@ impl<B: Bugs> Lead<B> {
         }
         let asks = || Some((ReasonCode::Unanswered, questions::in_words(&self.record.job)?));
         if let Some((reason, detail)) = approvals::pause_for_calls(&self.record.job).or_else(asks) {
-            // A task whose node was not launched may still hold a reservation of an earlier lead.
+            // A task whose node was not launched may still hold a reservation from an earlier lead.
             self.record.release_steps();
             self.pause(reason, detail);
             self.finish_closing(cx);
@@ -151,7 +151,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Pauses the job: it can be resumed.
+    /// Pauses the job. It can be resumed later.
     pub(super) fn pause(&mut self, reason: ReasonCode, detail: String) {
         self.close(Closing::Pause {
             reason,
@@ -160,9 +160,9 @@ impl<B: Bugs> Lead<B> {
         });
     }
 
-    /// Pauses the job for a failure that all its agents would meet, and records the provider if a model caused it.
+    /// Pauses the job for a failure that would affect all its agents, and records the provider if a model caused it.
     pub(super) fn pause_for(&mut self, agent: AgentKey, AgentFailure { reason, detail, .. }: AgentFailure) {
-        // A detail begins with its error code. These two are errors of the configuration.
+        // A detail starts with its error code. These two codes are configuration errors, not the provider's.
         let is_config = [&codes::MODEL_UNKNOWN, &codes::PRICE_UNKNOWN]
             .iter()
             .any(|code| detail.starts_with(code.id));
@@ -177,7 +177,7 @@ impl<B: Bugs> Lead<B> {
         });
     }
 
-    /// Pauses the job because an agent of its may not go on before this has changed.
+    /// Pauses the job because one of its agents cannot continue until a blocker is cleared.
     pub(super) fn on_held(&mut self, from: AgentKey, obstacle: Box<Obstacle>) {
         self.phases.let_go(from);
         self.doubt_killed(from.task_id, &obstacle);
@@ -185,13 +185,13 @@ impl<B: Bugs> Lead<B> {
         self.close(Closing::Held(obstacle));
     }
 
-    /// Takes no new step from now on. Agents are stopped, unless [`Closing::lets_calls_end`]: then the calls that are
-    /// paid for already may still end and be recorded.
+    /// Starts closing the job, after which no new step is granted. Agents are stopped, unless
+    /// [`Closing::lets_calls_end`] allows the calls that are already paid for to finish and be recorded.
     pub(super) fn close(&mut self, closing: Closing) {
         let may_close = match &self.state {
             LeadState::Working => true,
-            // A cancelled job never ends paused, and the first reason for a pause stands: what goes wrong while agents
-            // end must not cost the partial result. Only a node that stops does not wait for them.
+            // A cancelled job never ends as paused, and the first reason for a pause wins, so that errors during
+            // shutdown cannot lose the partial result. Only a stopping node does not wait for the agents.
             LeadState::Closing(earlier) => *earlier != Closing::Cancel && closing.goes_above(earlier),
             LeadState::Composing(_) => closing == Closing::Cancel,
             LeadState::New | LeadState::Ended => false,
@@ -215,8 +215,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Has an agent end that waits for its turn, where it need not begin any more: the job pauses when all agents are gone, and
-    /// others may have the turns.
+    /// Stops an agent that is still waiting for a slot, if the closing job no longer needs it. The job pauses only once
+    /// all its agents are gone, and other jobs can use the slots.
     pub(super) fn spare(&mut self, agent: AgentKey) {
         if matches!(&self.state, LeadState::Closing(closing) if closing.spares(agent.kind)) {
             self.record.at_once(LeadStep::StopWaiting(agent));
@@ -234,14 +234,14 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether what agents of a closing job have made is still reviewed. It is paid for, and only what was reviewed
-    /// comes into a partial result.
+    /// Whether a closing job still reviews its agents' work. That work is paid for, and only reviewed work goes into a
+    /// partial result.
     pub(super) fn reviews_while_closing(&self) -> bool {
         let exhausted = matches!(&self.state, LeadState::Closing(closing) if closing.dimension().is_some());
         exhausted && !self.stopping
     }
 
-    /// Goes on with closing once every agent is gone.
+    /// Completes the pause or cancellation once every agent is gone.
     pub(super) fn finish_closing(&mut self, cx: Cx) {
         let LeadState::Closing(closing) = &self.state else {
             return;
@@ -254,20 +254,20 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         if self.record.job.job_id.is_child() && !closing.does_not_wait() {
-            // Its next run continues these attempts, and so is not charged for new agents.
+            // The child's next run continues these attempts, so it is not charged for new agents.
             for task_id in self.standing().unended_tasks() {
                 self.park(task_id);
             }
         }
         match closing.clone().pause() {
-            // Only the compensation is cancelled: the job had ended before.
+            // Only the compensation is cancelled, because the job had already ended.
             None if self.record.job.compensation.is_some() => self.end_compensation(cx),
             None => {
                 self.cancel_open_tasks(ReasonCode::Cancelled);
                 self.record.emit(JobEvent::JobCancelled { wall_ms: cx.run_ms });
                 self.end();
             }
-            // The last task ended while the job was about to pause: there is nothing left to resume.
+            // The last task ended while the job was about to pause, so there is nothing left to resume.
             Some(_) if self.has_nothing_left() && self.has_concluded() => self.finish(cx),
             Some(_) if closing.dimension().is_some() && self.record.job.plan.is_some() => {
                 self.state = LeadState::Composing(closing);
@@ -291,8 +291,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether the job may stop, as far as the knowledge is concerned. A job that can be resumed tells the rest then,
-    /// and a node that stops at once does not wait.
+    /// Whether enough outcomes have been reported to the knowledge actor for the job to stop. A resumable job reports
+    /// the rest when it resumes, and a node that is stopping immediately does not wait.
     fn has_told_enough(&mut self, closing: &Closing) -> bool {
         match closing {
             Closing::Cancel => self.has_concluded(),
@@ -311,7 +311,7 @@ impl<B: Bugs> Lead<B> {
             && body.is_none()
             && let Some(index) = self.standing().result_node()
         {
-            // The role has no result without its model.
+            // This role cannot compose a result without its model.
             let (reason, detail) = self.standing().first_failure(index);
             return self.fail_job(cx, reason, detail);
         }
@@ -345,7 +345,7 @@ impl<B: Bugs> Lead<B> {
         self.record.hold(LeadStep::End);
     }
 
-    /// Ends every task that has not ended, and gives its reservations back: the job is over.
+    /// Cancels all unfinished tasks and releases their reservations, because the job is over.
     pub(super) fn cancel_open_tasks(&mut self, reason: ReasonCode) {
         for task_id in self.standing().unended_tasks() {
             self.record.release_all(task_id);

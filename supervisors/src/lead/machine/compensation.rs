@@ -1,8 +1,9 @@
-//! Undoing a job's writes, the latest first.
+//! Compensation: undoing a job's writes, the latest first.
 //!
-//! Each undo is a task without a plan node that makes one call, like a `tool` node: it passes the same policy, approvals and
-//! ledger. The first one that fails ends the compensation, because earlier writes may depend on the one that remains. If it
-//! fails again in a later compensation, it is passed over, so that it cannot block the others for ever.
+//! Each undo is a task without a plan node that makes a single call, like a `tool` node, and is subject to the same
+//! policy, approvals and effect ledger. The first failure ends the compensation, because earlier writes may depend on
+//! the one that remains. An undo that fails again in a later compensation is skipped, so that it cannot block the
+//! others forever.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,19 +24,19 @@ use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
-    /// Returns how to undo a write. A compensating call is never undone.
+    /// Returns the undo definition for a write. A compensating call is never undone itself.
     pub(super) fn undo_of(&self, entry: &LedgerEntry) -> Option<&Undo> {
         let tool = self.roles.own_tools().tools.get(&entry.tool)?;
         tool.undo.as_ref().filter(|_| entry.undoes.is_none())
     }
 
-    /// Returns the write that a task undoes, if it is the current task of a compensation.
+    /// Returns the write that a task undoes, if that task is the running compensation task.
     pub(super) fn undone_by(&self, task_id: TaskId) -> Option<&LedgerEntry> {
         let (_, call_id) = self.effects.undoing.filter(|(undoing, _)| *undoing == task_id)?;
         self.record.job.calls.get(call_id)
     }
 
-    /// Returns the `tool` node that undoes a write, and the values that it takes its arguments from.
+    /// Returns the `tool` node that undoes a write, and the values from which it takes its arguments.
     pub(super) fn undo_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, Made>)> {
         let entry = self.undone_by(task_id)?;
         let undo = self.undo_of(entry)?;
@@ -93,14 +94,14 @@ impl<B: Bugs> Lead<B> {
             .filter(|latest| *latest >= compensation.tasks_before);
         let open = latest.filter(|latest| !job.tasks[*latest].status.is_terminal());
         let open = open.map(|position| job.tasks.id_at(position));
-        // The order is unknown while any write is in doubt.
+        // The order of the writes is unknown while any of them is in doubt.
         if counts.in_doubt + counts.waiting > 0 {
             return open.into_iter().for_each(|task_id| self.park(task_id));
         }
         if let Some(task_id) =
             open.filter(|task_id| job.calls.of_task(*task_id).any(LedgerEntry::is_in_effect))
         {
-            // Its call took effect before its agent could finish.
+            // The undo call took effect before its agent could finish.
             self.succeed(task_id, None);
             return self.compensate(cx);
         }
@@ -136,7 +137,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Records the end that the compensation has deferred.
+    /// Journals the job's final status, which was deferred until the end of the compensation.
     pub(super) fn end_compensation(&mut self, cx: Cx) {
         let Some(then) = self
             .record

@@ -1,4 +1,5 @@
-//! The outcomes of locks, leaderships, barriers, votes and subscriptions, as functions of the journal and the time.
+//! Coordination primitives: the outcomes of locks, leader elections, barriers, votes and subscriptions, as pure
+//! functions of the journal and the time.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ fn refused(text: String) -> WaitOutcome {
     }
 }
 
-/// Returns the outcome of a call, if it has one now.
+/// Returns the outcome of a waiting call, or `None` if it must keep waiting.
 pub(super) fn outcome(
     job: &JobState,
     roles: &Roles,
@@ -103,7 +104,7 @@ pub(super) fn outcome(
     }
 }
 
-/// Returns the outcomes of the tasks that pass a barrier together, given in the order of their arrival.
+/// Returns the outcomes for the tasks that pass a barrier together. `tasks` must be in arrival order.
 pub(super) fn pass_barrier(tasks: Vec<TaskId>) -> impl Iterator<Item = (TaskId, WaitOutcome)> {
     (1_u32..).zip(tasks).map(|(arrival, task_id)| {
         (
@@ -113,7 +114,7 @@ pub(super) fn pass_barrier(tasks: Vec<TaskId>) -> impl Iterator<Item = (TaskId, 
     })
 }
 
-/// Returns the result of a vote, once further ballots cannot change it.
+/// Returns the result of a vote once further ballots cannot change it.
 fn count(ballots: &Ballots) -> Option<WaitOutcome> {
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
     for choice in ballots.cast.values() {
@@ -131,7 +132,7 @@ fn count(ballots: &Ballots) -> Option<WaitOutcome> {
         .then(|| granted(&json!({ "winner": winner, "votes": votes }), None))
 }
 
-/// Returns a task's newest version if it is later than `after`, or the news that there will be none.
+/// Returns a task's newest version if it is later than `after`, or a denial if there will never be one.
 fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<WaitOutcome> {
     let task = job.tasks.get(&of)?;
     let name = name_of(job, of);
@@ -168,7 +169,7 @@ fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<Wait
         .then(|| refused(format!("`{name}` has ended, and has no newer version")))
 }
 
-/// Returns the task that a subscription names. Within a subplan, a name means that subplan's node first.
+/// Resolves the task that a subscription refers to. Inside a subplan, that subplan's own nodes take precedence.
 pub(super) fn followed(job: &JobState, by: TaskId, name: &str, item: Option<&str>) -> Result<TaskId, String> {
     let around = job
         .plan
@@ -194,14 +195,14 @@ pub(super) fn followed(job: &JobState, by: TaskId, name: &str, item: Option<&str
         .ok_or_else(|| format!("`{name}` is a map: set `item` to one of the items that it has listed"))
 }
 
-/// Returns the name by which agents know a task.
+/// Returns a task's name as shown to agents.
 fn name_of(job: &JobState, task_id: TaskId) -> String {
     let node = job.node_of(task_id).map_or("", |(_, node)| &node.id);
     let item = job.tasks.get(&task_id).and_then(|task| task.item.as_ref());
     item.map_or_else(|| node.to_owned(), |item| format!("{node}: {}", item.name()))
 }
 
-/// Returns the calls without an outcome, queued delegations included.
+/// Returns the waiting calls that have no outcome yet, including queued delegations.
 pub(super) fn open_waits(job: &JobState) -> impl Iterator<Item = &Wait> {
     job.waits
         .open(&job.tasks)
@@ -209,7 +210,7 @@ pub(super) fn open_waits(job: &JobState) -> impl Iterator<Item = &Wait> {
         .chain(job.waits.queued(&job.tasks))
 }
 
-/// Returns those of them that can still time out.
+/// Returns the open waits that can still time out.
 pub(super) fn timed_waits(job: &JobState) -> impl Iterator<Item = &Wait> {
     open_waits(job)
         .filter(|wait| wait.until.is_some())
@@ -219,9 +220,10 @@ pub(super) fn timed_waits(job: &JobState) -> impl Iterator<Item = &Wait> {
         })
 }
 
-/// Returns the earliest time at which a wait ends without any event: at its deadline, or when its lock expires.
+/// Returns the earliest time at which a wait ends without any event: at its deadline, or when the lock that it wants
+/// expires.
 pub(super) fn next_deadline(job: &JobState) -> Option<Timestamp> {
-    // A subtask with a write in doubt outlives its deadline, until a person resolves that.
+    // A subtask with a write in doubt outlives its deadline until a person resolves the write.
     let has_doubt = job.calls.counts().in_doubt > 0;
     timed_waits(job)
         .filter(|wait| !(has_doubt && wait.subtask().is_some()))

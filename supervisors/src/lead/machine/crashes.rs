@@ -1,4 +1,4 @@
-//! Agents that have died without a last word: what their calls may have cost, and when their tasks are tried again.
+//! Crash handling: charging a crashed agent's open calls, and retrying its task with backoff.
 
 use anthill_actors::agent::AgentKey;
 use anthill_contracts::id::TaskId;
@@ -11,24 +11,25 @@ use super::record::Record;
 use super::stalls::attempts_max;
 use super::{Cx, LeadStep, questions};
 
-/// Wait after the second crash of a task; doubles with each further crash.
+/// The backoff after a task's second crash. It doubles with each further crash.
 const BACKOFF_MS: u64 = 400;
 
-/// Longest wait between two attempts.
+/// Maximum backoff between two attempts.
 pub(super) const BACKOFF_MS_MAX: u64 = 30_000;
 
-/// Tasks whose agents have crashed.
+/// Handles tasks whose agents have crashed.
 #[derive(Debug)]
 pub(super) struct Crashes<'a> {
     pub(super) record: &'a mut Record,
     pub(super) phases: &'a mut Phases,
-    /// Whether the lead starts agents now; else the next lead does.
+    /// Whether this lead is still starting agents. If not, the next lead retries the task.
     pub(super) starts_agents: bool,
     pub(super) planted: LeadBugs,
 }
 
 impl Crashes<'_> {
-    /// Books what the calls of a crashed agent may have cost. Returns whether this lead has to decide on its task.
+    /// Removes a crashed agent and charges its open calls. Returns whether this lead must decide what happens to the
+    /// task.
     pub(super) fn take_in(&mut self, agent: AgentKey) -> bool {
         if !self.phases.let_go(agent) {
             return false;
@@ -39,7 +40,8 @@ impl Crashes<'_> {
         self.starts_agents
     }
 
-    /// Retries a crashed agent's task from its recorded steps. Returns the reason instead if it has crashed too often.
+    /// Schedules a retry of a crashed agent's task from its recorded steps. Returns the failure message instead if no
+    /// attempts are left.
     pub(super) fn retry(&mut self, cx: Cx, agent: AgentKey, detail: &str) -> Option<String> {
         let task_id = agent.task_id;
         let task = self.record.job.tasks.get(&task_id);
@@ -63,7 +65,7 @@ impl Crashes<'_> {
         None
     }
 
-    /// The wait of a task is over, whether its agent had crashed or a person is asked again.
+    /// Handles the end of a task's backoff, which follows a crash or precedes a repeated question to a person.
     pub(super) fn end_wait(&mut self, task_id: TaskId) {
         if self.phases.leave(task_id, TaskPhase::BackingOff) {
             self.phases.enter(task_id, TaskPhase::Queued);
@@ -73,7 +75,7 @@ impl Crashes<'_> {
     }
 }
 
-/// How long a task waits after this many crashes. The first retry is immediate.
+/// Returns the backoff after `crashes` crashes. The first retry is immediate.
 fn backoff_ms(crashes: u32, random: u64) -> u64 {
     let Some(doublings) = crashes.checked_sub(2) else {
         return 0;
@@ -81,7 +83,7 @@ fn backoff_ms(crashes: u32, random: u64) -> u64 {
     let ceiling = BACKOFF_MS
         .saturating_mul(1 << doublings.min(20))
         .min(BACKOFF_MS_MAX);
-    // Half of the wait is fixed, half is drawn: crashed tasks do not come back in step.
+    // Half of the delay is random jitter, so that crashed tasks do not all retry at once.
     ceiling / 2 + random % (ceiling / 2 + 1)
 }
 

@@ -1,4 +1,4 @@
-//! Subtasks: adding one to the plan, ending its parent's wait, and showing its steps.
+//! Subtasks: adding them to the plan, returning their results to the delegating task, and showing their steps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,18 +28,18 @@ use super::history::{forbids_retry, relayed_writes};
 use super::parts::{PARTS_AUTHOR, calls_below, lineage, nodes_where, tasks_of, with_subtasks};
 use super::{Bugs, Lead};
 
-/// Maximum number of subtasks of a job.
+/// Maximum number of subtasks per job.
 const SUBTASKS_MAX: usize = 1024;
 
 const OVERDUE: &str = "its deadline has passed";
 
-/// Whether a restart may follow a subtask's failure. A deadline covers all restarts.
+/// Whether a subtask may be restarted after this failure. One deadline covers all its restarts.
 pub(super) fn is_restartable(reason: ReasonCode, detail: &str) -> bool {
     detail != OVERDUE && reason != ReasonCode::Cancelled
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Adds a subtask and returns its node's name, or the reason why the task may not delegate it.
+    /// Adds a subtask and returns its plan node's ID, or the reason why the task may not delegate it.
     pub(super) fn delegate(
         &mut self,
         parent: TaskId,
@@ -132,7 +132,7 @@ impl<B: Bugs> Lead<B> {
         Ok(())
     }
 
-    /// Returns the part of a name that tells the tasks of a map apart.
+    /// Returns the suffix that distinguishes the tasks of a `map` node, such as `-3`. Empty for other tasks.
     pub(super) fn item_suffix(&self, task_id: TaskId) -> String {
         let job = &self.record.job;
         let map = job
@@ -145,7 +145,7 @@ impl<B: Bugs> Lead<B> {
             .unwrap_or_default()
     }
 
-    /// Adds a node to the plan, and returns the name that it gets.
+    /// Adds a node to the plan under a unique ID, and returns that ID.
     pub(super) fn add_part(&mut self, mut node: PlanNode, reason: String) -> String {
         let nodes = self.record.job.plan.iter().flat_map(|plan| &plan.nodes);
         let name = free_name(&node.id, 2, &nodes.map(|node| node.id.clone()).collect());
@@ -162,14 +162,15 @@ impl<B: Bugs> Lead<B> {
         name
     }
 
-    /// Whether the task that has delegated a subtask still waits for it.
+    /// Whether the task that delegated a subtask is still waiting for it.
     pub(super) fn is_awaited(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         job.node_of(task_id)
             .is_some_and(|(_, node)| open_waits(job).any(|wait| wait.subtask() == Some(&node.id)))
     }
 
-    /// Restarts a subtask that has failed, or fails its parent, as its role says. A child job cannot do without a relay task.
+    /// Restarts a failed subtask or fails its parent, as its role specifies. A failed relay task always fails its
+    /// parent, because the child job depends on it.
     pub(super) fn supervise_failure(&mut self, task_id: TaskId) {
         let job = &self.record.job;
         let Some(((_, node), role)) = job.node_of(task_id).zip(self.role_of(task_id)) else {
@@ -188,9 +189,9 @@ impl<B: Bugs> Lead<B> {
         let task = &job.tasks[&task_id];
         let reason = task.reason.unwrap_or(ReasonCode::Defect);
         let cause = task.detail.as_deref().unwrap_or_default().to_owned();
-        // A supervised member gets here only with a write in doubt, which its supervisor must not repeat.
+        // A supervised member reaches this point only with a write in doubt, which its supervisor must not repeat.
         let escalates = is_restartable(reason, &cause) && self.supervisor_of(task_id).is_some();
-        // A restart would renew the node's own budget.
+        // A restart would reset the node's own budget.
         let may_restart = !node.is_relay()
             && !escalates
             && is_restartable(reason, &cause)
@@ -206,9 +207,9 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the delegations that start with a call: those that follow it, up to the first that is invalid, that the policy
-    /// does not simply allow, or for which the budget does not suffice. A node's own budget goes to one subtask at a time, because a part of it
-    /// might not pay for a single call.
+    /// Returns the delegations that start together with `first`: the calls that follow it, up to the first one that is
+    /// invalid, is not allowed outright by the policy, or does not fit the budget. A node with its own budget delegates
+    /// one subtask at a time, because a fraction of that budget might not cover a single call.
     pub(super) fn delegations_beside(
         &self,
         from: AgentKey,
@@ -258,7 +259,8 @@ impl<B: Bugs> Lead<B> {
         allowed.collect()
     }
 
-    /// Returns four fifths of what a task has left. It keeps at least enough to read the conclusion and to answer.
+    /// Returns a subtask's budget: four fifths of the parent's remaining budget. The parent retains at least enough to
+    /// read the conclusion and answer.
     fn budget_for_subtask(&self, parent: TaskId, node: &PlanNode) -> Limits {
         let job = &self.record.job;
         let own = job
@@ -277,7 +279,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Fails the subtasks whose deadline has passed, unless a write of theirs is in flight or in doubt.
+    /// Fails the subtasks whose deadline has passed, unless they have a write in flight or in doubt.
     pub(super) fn fail_overdue(&mut self) {
         let job = &self.record.job;
         let overdue =
@@ -303,14 +305,14 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the outcome of a subtask that has ended.
+    /// Returns a subtask's outcome, or `None` if it is not final yet.
     pub(super) fn end_of_subtask(&self, name: &str) -> Option<WaitOutcome> {
         let index = self.record.job.node_index(name)?;
         let job = &self.record.job;
         let task_id = *job.nodes[index].tasks.first()?;
         let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
         let below = tasks_of(job, &with_subtasks(job, vec![index]));
-        // The cost of a cancelled child is known only when it has ended, and so is the outcome of a write.
+        // The cost of a cancelled child job and the outcome of a write are known only once they have ended.
         if below.iter().any(|below| self.has_open_write(*below))
             || below.iter().any(|task_id| job.children.open.contains(task_id))
         {
@@ -319,7 +321,7 @@ impl<B: Bugs> Lead<B> {
         let spent = below
             .iter()
             .fold(Amount::ZERO, |sum, task_id| sum.plus(job.tasks[task_id].spent));
-        // The number of a child's steps depends on its crashes, and a fork has to read the same text.
+        // A child job's step count depends on its crashes, and a fork must see the same text.
         let steps = match (job.children.of.contains_key(&task_id), self.roles.is_v1()) {
             (false, _) => format!("; steps: {}", task.steps.len()),
             (true, true) => "; steps: in a child job".to_owned(),
@@ -375,7 +377,7 @@ impl<B: Bugs> Lead<B> {
         calls.any(|entry| matches!(entry.state, CallState::Prepared | CallState::InDoubt))
     }
 
-    /// Cancels the open subtasks for which no task waits.
+    /// Cancels the open subtasks that no task is waiting for.
     pub(super) fn cancel_orphans(&mut self) {
         let job = &self.record.job;
         let awaited: BTreeSet<&str> = open_waits(job).filter_map(Wait::subtask).collect();
@@ -386,7 +388,7 @@ impl<B: Bugs> Lead<B> {
         self.cancel_parts(orphans, 0, "the task that delegated it no longer waits for it");
     }
 
-    /// Returns the steps that a task may read back: its own, or those of a subtask below it.
+    /// Returns the steps that a task may read back: its own, or the steps of the named subtask below it.
     pub(super) fn steps_to_expand(
         &self,
         task_id: TaskId,

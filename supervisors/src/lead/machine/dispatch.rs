@@ -1,8 +1,10 @@
-//! Deciding the tool calls of agents: policy, approvals, draft mode, and writes that were made before.
+//! Decisions on agents' tool calls: policy, approvals, draft mode, and replay of earlier writes.
 //!
-//! Invariants: a write is ordered only after a decision on its exact arguments, and only once `EffectPrepared` is durable; an
-//! approval counts only for the tool version and rule that it was given under; a task with an unsettled write starts no other,
-//! except within that write.
+//! Invariants:
+//!
+//! - A write is ordered only after a decision on its exact arguments, and only once `EffectPrepared` is durable.
+//! - An approval is valid only for the tool version and rule under which it was given.
+//! - A task with an unsettled write starts no other, unless it is nested within that write.
 
 use std::sync::Arc;
 
@@ -34,14 +36,14 @@ use super::messages::{Cx, LeadStep};
 use super::parts::root_of;
 use super::{Bugs, Lead};
 
-/// Maximum length of a tool's name in the ledger, in characters; a model can make one up.
+/// Maximum length of a tool name in the effect ledger, in characters. A model can invent arbitrary names.
 const NAME_CHARS_MAX: usize = 64;
 
-/// A call that waits for the lead's order.
+/// A tool call that is waiting for the lead's decision.
 pub(super) struct Pending<'a> {
     pub(super) from: AgentKey,
     pub(super) intent: &'a CallIntent,
-    /// The bundle's tool; `None` for a built-in or unknown one.
+    /// The bundle's definition of the tool, or `None` for a built-in or unknown tool.
     pub(super) tool: Option<Arc<OwnTool>>,
 }
 
@@ -65,12 +67,12 @@ impl Pending<'_> {
     }
 }
 
-/// What follows for an agent that is ordered to stop.
+/// The follow-up once an agent that was ordered to stop has done so.
 #[derive(Debug, Clone)]
 pub(super) enum AfterStop {
-    /// Its task fails, or its job pauses.
+    /// Fail the agent's task, or pause the job.
     Fail(AgentFailure),
-    /// Its job is held.
+    /// Pause the job on this blocker.
     Hold(Box<Obstacle>),
 }
 
@@ -94,7 +96,7 @@ impl<B: Bugs> Lead<B> {
             return self.on_new_call(cx, &call);
         };
         match entry.state {
-            // Another job may have made the write while this one waited for its approval.
+            // Another job may have made the write while this one was waiting for approval.
             CallState::Allowed | CallState::Withdrawn
                 if !self.record.inheritance.rows.is_empty()
                     && entry.edit.is_none()
@@ -103,19 +105,19 @@ impl<B: Bugs> Lead<B> {
                 self.replay(cx, &call, of);
             }
             CallState::Allowed | CallState::Withdrawn => self.decide(cx, &call),
-            // The write that it replayed may have been undone since.
+            // The replayed write may have been undone since.
             CallState::Replayed if entry.is_earlier => self.on_new_call(cx, &call),
             CallState::Failed if entry.is_earlier => self.decide(cx, &call),
             CallState::Prepared => self.recover(cx, &call),
             _ => {
-                // The agent may read the outcome's blob, so it must be durable.
+                // The agent may read the outcome's blob, so wait until that is durable.
                 let order = self.recorded_order(entry);
                 self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
             }
         }
     }
 
-    /// Whether a task may go on with a write now. If not, its agent has been ordered to stop.
+    /// Whether a task may proceed with a write now. If not, this orders its agent to stop.
     fn may_write(&mut self, call: &Pending<'_>) -> bool {
         let from = call.from;
         let job = &self.record.job;
@@ -198,7 +200,7 @@ impl<B: Bugs> Lead<B> {
         if let Some(of) = self.inherited(call) {
             return self.replay(cx, call, of);
         }
-        // An agent cannot wear approvers down by asking again.
+        // Deny a repeated request, so that an agent cannot wear down the approvers.
         let earlier = self.record.job.calls.of_task(from.task_id).find(|entry| {
             let was_asked = entry.state == CallState::Expired
                 || entry.settled_by.is_some() && entry.state == CallState::Denied;
@@ -215,7 +217,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the call of another job that answers this one. The policy is evaluated again.
+    /// Returns the ID of another job's call whose outcome can be replayed for this one, unless the policy now denies
+    /// the call.
     fn inherited(&self, call: &Pending<'_>) -> Option<ToolCallId> {
         let task_id = call.from.task_id;
         let found = self.record.inheritance.call(
@@ -240,7 +243,7 @@ impl<B: Bugs> Lead<B> {
         let mut ruling = self.ruling(call);
         let entry = self.record.job.calls.get(call_id);
         let is_draft = self.is_draft();
-        // A question is put to a person as a request for approval, and answered by an edit of the arguments.
+        // A question reaches a person as an approval request, and is answered by editing the arguments.
         let question = call
             .intent
             .question
@@ -304,7 +307,7 @@ impl<B: Bugs> Lead<B> {
         self.ruling_after(call, 0)
     }
 
-    /// Evaluates the policy as if so many more tool calls had been recorded.
+    /// Evaluates the policy as if `calls` more tool calls had been recorded.
     pub(super) fn ruling_after(&self, call: &Pending<'_>, calls: u64) -> PolicyRuling {
         let job = &self.record.job;
         let task_id = call.from.task_id;
@@ -351,7 +354,7 @@ impl<B: Bugs> Lead<B> {
             if ruling.decision == Decision::Allow {
                 ruling = PolicyRuling::without_rule(Decision::Ask, doubt);
             } else {
-                // An approval that was given without this doubt does not count.
+                // Invalidate any approval that was given without this warning.
                 ruling.digest = Digest::of(ruling.digest.as_bytes());
                 ruling.message.insert_str(0, &format!("{doubt}; "));
             }
@@ -369,7 +372,7 @@ impl<B: Bugs> Lead<B> {
             } else {
                 ruling.message.insert_str(0, &format!("{doubt}; "));
             }
-            // An approval from before this restore does not count.
+            // Invalidate any approval from before this restore.
             ruling.digest = Digest::of_parts([ruling.digest.as_bytes().as_slice(), &at.0.to_le_bytes()]);
         }
         if ruling.decision == Decision::Allow && self.insists(call) {
@@ -379,7 +382,7 @@ impl<B: Bugs> Lead<B> {
         ruling
     }
 
-    /// Returns the time of a restore that may have lost the record of this write.
+    /// Returns the time of a restore from backup that may have lost the record of this write.
     fn restore_before(&self, call: &Pending<'_>) -> Option<Timestamp> {
         let at = self
             .rules
@@ -387,7 +390,7 @@ impl<B: Bugs> Lead<B> {
             .filter(|_| call.effect().writes() && !self.is_draft())?;
         let job = &self.record.job;
         let is_marked = job.spec.as_ref()?.labels.contains_key(JobSpec::RESTORED_LABEL);
-        // The backup has its key, and recovery resends it only within the key's lifetime.
+        // The backup contains the write's idempotency key, and recovery resends only within the key's lifetime.
         let is_resend = job.calls.get(call.intent.call_id).is_some_and(|entry| {
             entry.effect == EffectClass::IdempotentWrite
                 && entry.state == CallState::Prepared
@@ -415,7 +418,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a call's approval meets these terms. Expiry does not concern a call that may have taken effect.
+    /// Whether a call's approval meets these terms. Expiry is ignored for a call that may already have taken effect.
     fn is_approved(&self, entry: &LedgerEntry, terms: &ApprovalTerms) -> bool {
         let Some(approval) = &entry.approval else {
             return false;
@@ -441,7 +444,8 @@ impl<B: Bugs> Lead<B> {
         let entry = self.record.job.calls.get(intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
         let arguments = match edit.unwrap_or(&intent.call.args) {
-            // The call is denied, but must not break every list that includes it.
+            // The call is denied anyway. Store its arguments as a string, so that they cannot break the listings that
+            // include it.
             arguments if excessive_nesting(arguments).is_some() => {
                 arguments_blob(&arguments.to_string().into())
             }
@@ -490,7 +494,7 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Returns the order that follows from a call's state in the ledger.
+/// Returns the order for the agent that corresponds to a call's state in the effect ledger.
 pub(super) fn order_for(entry: &LedgerEntry) -> CallOrder {
     let detail = &entry.detail;
     let by = entry.settled_by.as_deref();

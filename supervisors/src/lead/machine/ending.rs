@@ -1,4 +1,4 @@
-//! What a lead is about, and how a job stops: what that lets end, and what it does not wait for.
+//! The lead's lifecycle states, and the ways in which a job stops.
 
 use anthill_actors::agent::AgentKind;
 use anthill_contracts::digest::Digest;
@@ -10,39 +10,39 @@ use anthill_contracts::ports::clock::Timestamp;
 
 use crate::lead::budgeted_job::is_outage;
 
-/// What the lead is about.
+/// The lifecycle state of a lead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum LeadState {
-    /// Not begun.
+    /// Not started yet.
     New,
-    /// Carries the job out.
+    /// Running the job.
     Working,
-    /// Takes no new step; ends as said once its agents are gone.
+    /// Granting no new steps. The job stops in the given mode once its agents are gone.
     Closing(Closing),
-    /// Waits for the partial result.
+    /// Waiting for the partial result to be composed.
     Composing(Closing),
-    /// Nothing follows.
+    /// Finished. No further work is started.
     Ended,
 }
 
-/// How the job will stop.
+/// The way in which a job stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Closing {
-    /// Paused, with what there is as a partial result.
+    /// Pause, with any finished work as a partial result.
     Pause {
         reason: ReasonCode,
         detail: String,
         provider: Option<String>,
     },
-    /// Paused until this has changed.
+    /// Pause until the blocker is cleared.
     Held(Box<Obstacle>),
-    /// Paused because the node is about to stop, once the calls that are under way have ended.
+    /// Pause once the calls in flight have ended, because the node is about to stop.
     Drain,
-    /// Cancelled.
+    /// Cancel the job.
     Cancel,
 }
 
-/// Why a job pauses, as its journal tells it.
+/// The reason for a pause, in the form in which it is journaled.
 #[derive(Debug)]
 pub(super) struct Pause {
     pub(super) reason: ReasonCode,
@@ -61,7 +61,8 @@ impl Pause {
         }
     }
 
-    /// Its event, with the body of a partial result, how long the run was, and when the job goes on by itself.
+    /// Builds the `JobPaused` event from the partial result's digest, the duration of the run, and the time at which
+    /// the job resumes automatically.
     pub(super) fn event(self, partial: Option<Digest>, wall_ms: u64, until: Option<Timestamp>) -> JobEvent {
         JobEvent::JobPaused {
             reason: self.reason,
@@ -76,7 +77,7 @@ impl Pause {
 }
 
 impl Closing {
-    /// Paused at once, because the node stops.
+    /// Returns the mode for an immediate pause because the node is shutting down.
     pub(super) fn interrupted() -> Self {
         Self::Pause {
             reason: ReasonCode::Interrupted,
@@ -85,7 +86,7 @@ impl Closing {
         }
     }
 
-    /// Why the job pauses; nothing where it is cancelled.
+    /// Returns the reason for the pause, or `None` for a cancellation.
     pub(super) fn pause(self) -> Option<Pause> {
         match self {
             Self::Pause {
@@ -109,7 +110,7 @@ impl Closing {
         }
     }
 
-    /// The dimension that is used up, where that is the reason.
+    /// Returns the exhausted budget dimension, if that is why the job stops.
     pub(super) const fn dimension(&self) -> Option<Dimension> {
         match self {
             Self::Pause {
@@ -120,8 +121,9 @@ impl Closing {
         }
     }
 
-    /// Whether an agent of this kind that still waits for its turn need not begin any more: it would be refused its first step.
-    /// Where the budget is used up, work that is paid for is still reviewed, and agents that are paid for still work.
+    /// Whether an agent of this kind that is still waiting for a slot should not start, because its first step would be
+    /// rejected. If the budget is exhausted, critics still review paid work. If only the agent limit is, all agents
+    /// that are paid for still run.
     pub(super) const fn spares(&self, kind: AgentKind) -> bool {
         match self.dimension() {
             None => true,
@@ -130,7 +132,7 @@ impl Closing {
         }
     }
 
-    /// Whether the job is to be stopped now, whatever it is about.
+    /// Whether the job must stop immediately, without waiting for work in progress.
     pub(super) const fn does_not_wait(&self) -> bool {
         match self {
             Self::Pause { reason, .. } => matches!(reason, ReasonCode::Interrupted),
@@ -139,19 +141,19 @@ impl Closing {
         }
     }
 
-    /// Whether this counts for a job that is about to pause for an earlier reason. A provider may answer again, and then the job would
-    /// go on in a node that drains.
+    /// Whether this mode replaces the `earlier` one of a job that is already closing. A drain replaces an outage,
+    /// because the provider may recover and the job would then continue on a draining node.
     pub(super) fn goes_above(&self, earlier: &Self) -> bool {
         self.does_not_wait() || (*self == Self::Drain && earlier.is_outage())
     }
 
-    /// Whether a provider that does not answer is the reason.
+    /// Whether the job stops because a provider is unavailable.
     pub(super) fn is_outage(&self) -> bool {
         matches!(self, Self::Pause { reason, detail, .. } if is_outage(*reason, detail))
     }
 
-    /// Whether agents end the calls that are paid for already. What stopped the job is then none of their business:
-    /// an account without money takes back no answer that is on its way.
+    /// Whether agents may finish the calls that are already paid for. In these cases the cause of the stop does not
+    /// affect those calls: an empty provider account, for example, does not cancel a response in flight.
     pub(super) const fn lets_calls_end(&self) -> bool {
         match self {
             Self::Pause { reason, .. } => match reason {

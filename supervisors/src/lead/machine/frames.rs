@@ -1,4 +1,4 @@
-//! Appending frames, and releasing the steps that waited for them to be durable.
+//! Appending frames, and issuing the deferred actions once their frame is durable.
 
 use anthill_contracts::job::task::ReasonCode;
 
@@ -29,7 +29,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// The step as its shell performs it; nothing where it turns out that there is none, which is decided on the spot.
+    /// Turns a deferred action into an action for the shell. Returns `None` if there is nothing for the shell to do, in
+    /// which case the outcome is handled here.
     fn finished(&mut self, held: Held) -> Option<LeadStep> {
         match held {
             Held::Step(step) => return Some(step),
@@ -62,7 +63,7 @@ impl<B: Bugs> Lead<B> {
                 }
                 self.on_recalled(key, None);
             }
-            // The agent may open a copy whose newest edit is not stored yet.
+            // The agent might open a workspace copy whose latest edit is not durable yet.
             Held::Start(key) if self.record.outbox.copies_seq > self.record.outbox.durable_seq => {
                 if self.phases.works(key) && !self.stopping {
                     self.record.hold(Held::Start(key));
@@ -70,7 +71,7 @@ impl<B: Bugs> Lead<B> {
             }
             Held::Start(key) => {
                 if let Some(plan) = self.agent_plan(key) {
-                    // Where the job has begun to close meanwhile, it was not there to be told.
+                    // If the job has started closing in the meantime, this agent missed the notification.
                     self.spare(key);
                     return Some(LeadStep::StartAgent(Box::new(plan)));
                 }
@@ -85,12 +86,13 @@ impl<B: Bugs> Lead<B> {
     fn release_ready(&mut self, out: &mut Vec<LeadStep>) {
         while !self.record.outbox.ready.is_empty() {
             let ready = std::mem::take(&mut self.record.outbox.ready);
-            // What cannot be done is decided at once, and may be something to record, or another such step.
+            // An action that cannot be performed is handled immediately, which may emit events or add more ready
+            // actions.
             self.release(ready, out);
         }
     }
 
-    /// Hands out the next frame, or what waits for none.
+    /// Submits the next frame, and issues the actions that need not wait for one.
     pub(super) fn flush(&mut self, out: &mut Vec<LeadStep>) {
         self.release_ready(out);
         if self.bugs.planted().acknowledge_before_sync {
@@ -103,11 +105,11 @@ impl<B: Bugs> Lead<B> {
             }
             let held = std::mem::take(&mut self.record.outbox.held);
             if let Some((_, waiting)) = self.record.outbox.in_flight.back_mut() {
-                // All that is recorded so far is durable with that frame.
+                // Everything emitted so far becomes durable with the last frame in flight.
                 waiting.extend(held);
                 return;
             }
-            // What cannot be done is decided at once, and may be something to record.
+            // An action that cannot be performed is handled immediately, which may emit events.
             self.release(held, out);
             self.release_ready(out);
         }

@@ -1,4 +1,4 @@
-//! What a task has done and read so far, as far as its next writes depend on it.
+//! Queries on a task's earlier calls and reads, which determine how its next writes are handled.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the writes that a task did not make itself from step `start` on: those of its earlier attempts and rounds, and of
-    /// the tasks that it replaces.
+    /// Returns the writes from before a task's run that starts at step `start`: the writes of its earlier attempts and
+    /// rounds, and of the tasks that it replaces.
     pub(super) fn earlier_writes(&self, task_id: TaskId, start: u32) -> impl Iterator<Item = &LedgerEntry> {
         let own = self.record.job.calls.of_task(task_id);
         let own = own.filter(move |entry| entry.is_earlier || entry.seq < start);
@@ -51,8 +51,8 @@ impl<B: Bugs> Lead<B> {
         self.role_of(task_id).is_some_and(|role| role.is_model())
     }
 
-    /// Returns the calls of the tasks that a task may replace: those of dropped nodes with the same item, after another round of a
-    /// subplan or a repair of the plan, and those of its own map whose items are no longer listed.
+    /// Returns the calls of the tasks that a task may replace. These are the tasks with the same item in nodes that a
+    /// subplan round or plan repair dropped, and the tasks of its own `map` whose items are no longer listed.
     pub(super) fn replaced_calls(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
         let job = &*self.record.job;
         let own = job.node_of(task_id).map(|(node, _)| node);
@@ -63,7 +63,7 @@ impl<B: Bugs> Lead<B> {
                 .as_ref()
                 .map(|item| &item.label)
         };
-        // A subtask is also dropped when it is cancelled, and then nothing replaces it.
+        // A cancelled subtask is dropped too, but nothing replaces it.
         let is_replaced = |task_id: TaskId| {
             let root = job.node_of(root_of(job, task_id));
             root.is_some_and(|(index, _)| job.nodes[index].is_dropped())
@@ -85,8 +85,8 @@ impl<B: Bugs> Lead<B> {
         tasks.flat_map(|other| job.calls.of_task(*other))
     }
 
-    /// Returns why a write can be neither sent nor replayed: an equal one of a task that this task replaces is in doubt, or the
-    /// undo of an equal one is.
+    /// Returns an error message if a write can be neither sent nor replayed, because an identical write or the undo of
+    /// one is in doubt. The identical write may come from a replaced task, the same subtask tree or another turn.
     pub(super) fn inherited_doubt(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
         let calls = &self.record.job.calls;
         let of_turns = self.record.inheritance.turns.in_doubt();
@@ -114,7 +114,7 @@ impl<B: Bugs> Lead<B> {
         ))
     }
 
-    /// Returns the first step of a task's current run, which is one round of one attempt.
+    /// Returns the number of the first step of a task's current run, which is one round of one attempt.
     pub(super) fn run_start(&self, task_id: TaskId) -> u32 {
         let Some(task) = self.record.job.tasks.get(&task_id) else {
             return 0;
@@ -134,9 +134,9 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Returns the writes to show to a task's worker.
+    /// Returns the completed writes to show to a task's worker.
     pub(super) fn done_writes(&self, task_id: TaskId) -> Vec<DoneWrite> {
-        // A model keeps its conversation from round to round.
+        // A model retains its conversation across rounds.
         let start = if self.is_model(task_id) {
             0
         } else {
@@ -157,7 +157,7 @@ impl<B: Bugs> Lead<B> {
         done.chain(self.abandoned_relayed_writes(task_id)).collect()
     }
 
-    /// Returns the writes that a task's restarted program has to ask for again.
+    /// Returns the writes that a task's restarted program must request again.
     pub(super) fn writes_of_run(&self, task_id: TaskId) -> Writes {
         let writes = self.record.job.calls.of_task(task_id).filter(|entry| {
             (entry.is_in_effect() || entry.replays.is_some() || is_approved_write(entry))
@@ -175,7 +175,7 @@ impl<B: Bugs> Lead<B> {
         open.map(|entry| entry.call_id).collect()
     }
 
-    /// Returns an approved write of a task's current run that the task has not asked for again, under any id.
+    /// Returns an approved write of a task's current run that the task has not requested again under any ID.
     pub(super) fn unsent_approved_write(&self, task_id: TaskId) -> Option<&LedgerEntry> {
         let calls: Vec<_> = self.record.job.calls.of_task(task_id).collect();
         let mut unsent = calls.iter().enumerate().filter(|(place, entry)| {
@@ -189,9 +189,10 @@ impl<B: Bugs> Lead<B> {
         unsent.next().map(|(_, entry)| *entry)
     }
 
-    /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
+    /// Whether a restarted program requests a different write from the one that took effect, or was approved, just
+    /// before the restart.
     pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
-        // A write that is in the ledger is no other one, and the open call may be within it.
+        // A write that this run already has in the ledger has not diverged, and the open call may be nested within it.
         let own = self.record.job.calls.get(intent.call_id);
         if own.is_some_and(|entry| self.is_of_run(entry)) {
             return false;
@@ -202,7 +203,8 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Whether a call of its task's current run never got its step, because the program went another way after a restart.
+    /// Whether a call of the task's current run never got its step, because the program took a different path after a
+    /// restart.
     pub(super) fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
         !self.has_step(entry) && entry.call_id != intent.call_id && self.is_of_run(entry)
     }
@@ -216,7 +218,7 @@ impl<B: Bugs> Lead<B> {
         steps.any(|step| matches!(step.kind, StepKind::Tool { call_id, .. } if call_id == entry.call_id))
     }
 
-    /// Whether a write has already answered a call of a task's current run.
+    /// Whether `write` has already been replayed for a call of the task's current run.
     pub(super) fn is_replayed(&self, task_id: TaskId, write: &LedgerEntry, intent: &CallIntent) -> bool {
         self.record.job.calls.of_task(task_id).any(|entry| {
             entry.replays == Some(write.call_id) && self.is_of_run(entry) && !self.is_orphan(entry, intent)
@@ -227,7 +229,8 @@ impl<B: Bugs> Lead<B> {
         !entry.is_earlier && entry.seq >= self.run_start(entry.task_id)
     }
 
-    /// Whether an agent may have read text that neither the submitter nor the bundle's author wrote. It errs towards yes.
+    /// Whether an agent may have read text that neither the submitter nor the bundle's author wrote. Returns `true` if
+    /// in doubt.
     pub(super) fn has_read_untrusted(&self, from: AgentKey) -> bool {
         let job = &*self.record.job;
         let task_id = from.task_id;
@@ -239,7 +242,7 @@ impl<B: Bugs> Lead<B> {
         ) else {
             return true;
         };
-        // A model has written the instructions of a subtask, and the statements that a speaker or a judge reads.
+        // A model wrote a subtask's instructions, and the statements that a speaker or judge reads.
         if spec.shape == Shape::Model || node.part.is_some() || is_untrusted_turn(spec) {
             return true;
         }
@@ -271,14 +274,15 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Whether a task or one of its subtasks has made an irreversible write that no person has acknowledged, so that it must not start
-/// over by itself.
+/// Whether a task must not restart automatically, because it or a subtask made an irreversible write that no person has
+/// acknowledged.
 pub(super) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
     calls_below(job, task_id).any(LedgerEntry::forbids_retry)
         || relayed_writes(job, task_id).any(|effect| *effect == EffectClass::Irreversible)
 }
 
-/// Returns the effects of the writes that a child job's parent has made or may make for a task and those below it.
+/// Returns the effect classes of the writes that a child job's parent has made, or may make, for a task and its
+/// descendants.
 pub(super) fn relayed_writes(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &EffectClass> {
     let below = job
         .waits
@@ -288,24 +292,26 @@ pub(super) fn relayed_writes(job: &JobState, task_id: TaskId) -> impl Iterator<I
     below.flat_map(|(_, effects)| effects)
 }
 
-/// Returns the calls of the other tasks of a task's tree of subtasks. They all do one agent's work.
+/// Returns the calls of the other tasks in a task's subtask tree, which together do one agent's work.
 pub(super) fn calls_beside(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
     calls_below(job, root_of(job, task_id)).filter(move |entry| entry.task_id != task_id)
 }
 
-/// Returns a test for entries with the tool and the arguments of a call, as requested or as edited.
+/// Returns a predicate that matches ledger entries with the same tool and arguments as `intent`, whether as requested
+/// or as edited.
 pub(super) fn equal_to(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
     let digests = digests_of(&intent.call.args);
     move |entry| entry.tool == intent.call.tool && entry.digests().any(|digest| digests.contains(&digest))
 }
 
-/// Whether a model's step has ended a round, given that another follows: it is an answer, or a part of its review.
+/// Whether `step` ended a model's round, given that `next` follows it. That is the case for a final answer and for any
+/// step of its review.
 fn is_answer(step: &StepRecord, next: &StepRecord) -> bool {
     let details = step.details.as_deref();
     match &step.kind {
         _ if step.phase == Phase::Review || step.round != next.round => true,
         StepKind::Tool { tool, .. } => tool == POST_ARTIFACT,
-        // A failed try counts as no step, and a reply with calls is followed by their steps.
+        // A failed try does not count as a step, and a response with tool calls is followed by their steps.
         StepKind::Model { .. } => {
             (step.cost.steps > 0 || details.is_some_and(|details| details.cached))
                 && !details.is_some_and(|details| details.summary)
@@ -314,7 +320,8 @@ fn is_answer(step: &StepRecord, next: &StepRecord) -> bool {
     }
 }
 
-/// Whether a turn's prompt has more than its submitter's own message. Any earlier turn may have read or repeated a stranger's text.
+/// Whether a turn's prompt contains more than its submitter's own message. Any earlier turn may have read or repeated
+/// untrusted text.
 fn is_untrusted_turn(spec: &JobSpec) -> bool {
     spec.conversation.as_ref().is_some_and(|context| {
         let has_past =
@@ -337,7 +344,7 @@ pub(super) fn has_outcome(entry: &LedgerEntry) -> bool {
     entry.is_in_effect() || entry.state == CallState::Drafted
 }
 
-/// Whether a node hands on anything that an agent or a tool has produced.
+/// Whether a plan node passes on anything that an agent or a tool produced.
 fn carries_output(plan: &Plan, name: &str) -> bool {
     plan.node(name).is_none_or(|node| {
         let is_made = node.has_agent() || plan.before(node).into_iter().any(PlanNode::has_agent);

@@ -1,8 +1,8 @@
-//! A job's inheritance: the writes of its parent and of the other live forks, and people's answers to its parent. A table
-//! with a key inherits the writes of other jobs for the same rows.
+//! A job's inheritance: the writes of the job that it was forked from and of the other live forks, and people's answers
+//! to that job. A table with a key also inherits other jobs' writes for the same rows.
 //!
-//! Invariant: a write that took effect in one of these jobs is not sent by another without a person's approval, whichever task asks
-//! for it. Only one of them writes at a time, so the others' ledgers do not change meanwhile.
+//! Invariant: a write that took effect in one of these jobs is not sent by another without a person's approval,
+//! whichever task requests it. Only one of the jobs writes at a time, so the others' ledgers do not change meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,32 +26,32 @@ use super::parts::{is_unsettled, root_of};
 use super::row_history::RowHistory;
 use super::turn_history::{TurnHistory, TurnWrites};
 
-/// Empty for a job that neither is nor has a fork. Tasks have the ids that they have in this job.
+/// The calls and human answers that a job inherits from related jobs. Empty if it has none. Task IDs are this job's.
 #[derive(Debug, Default)]
 pub struct Inheritance {
-    /// In the order of their jobs and ledgers.
+    /// Ordered by job, then by position in that job's ledger.
     calls: Vec<InheritedCall>,
     positions: BTreeMap<ToolCallId, usize>,
-    /// Positions by the digests of their arguments, and by their identities.
+    /// Positions in `calls`, indexed by argument digest and by `once` identity.
     by_digest: BTreeMap<Digest, Vec<usize>>,
     questions: BTreeMap<TaskId, (Arc<PlanNode>, Question)>,
     reused: BTreeSet<TaskId>,
-    /// Whether the parent's agents shared artifacts, whose changes may come in another order now.
+    /// Whether the parent's agents changed shared artifacts. Those changes may happen in a different order in this job.
     depends_on_order: bool,
     pub(super) objections: Vec<Objections>,
-    /// One of the jobs that may still write.
+    /// A related job that may still write, if there is one.
     pub(super) rival: Option<JobId>,
-    /// The parent's task that had a child job, for each task that is served its record.
+    /// Maps each task served from the parent's record to the parent's task, if that ran as a child job.
     pub(super) tasks: BTreeMap<TaskId, TaskId>,
-    /// The writes of other jobs for the rows of a table.
+    /// Other jobs' writes for this table's rows.
     pub(super) rows: RowHistory,
-    /// The writes of a conversation's other turns.
+    /// The writes of the conversation's other turns.
     pub(super) turns: TurnHistory,
-    /// The calls that have answered those of the parent.
+    /// The calls whose outcomes the parent replayed.
     replayed: BTreeSet<ToolCallId>,
 }
 
-/// A call of another job that has an outcome.
+/// Another job's call that has an outcome.
 #[derive(Debug, Clone)]
 pub(super) struct InheritedCall {
     pub(super) entry: LedgerEntry,
@@ -61,13 +61,15 @@ pub(super) struct InheritedCall {
     output: Option<Digest>,
 }
 
-/// Returns the digests by which a call finds equal ones. Those of earlier versions have only the first.
+/// Returns the exact and the normalized digest of a call's arguments, used to find identical calls. Calls journaled by
+/// older versions have only the first.
 pub(super) fn digests_of(arguments: &Value) -> [Digest; 2] {
     [arguments_blob(arguments).digest(), normalized_digest(arguments)]
 }
 
 impl Inheritance {
-    /// `tasks` maps the parent's tasks to the fork's, and `live` are those of the parent that run again in any case.
+    /// Builds a fork's inheritance. `tasks` maps the parent's task IDs to the fork's, and `live` lists the parent's
+    /// tasks that always run again.
     pub fn new(
         parent: &JobState,
         tasks: &BTreeMap<TaskId, TaskId>,
@@ -108,7 +110,8 @@ impl Inheritance {
             inheritance.replayed.extend(entry.replays);
             let original = entry.replays.and_then(|of| parent.calls.get(of));
             let is_in_effect = original.unwrap_or(entry).is_in_effect();
-            // A draft also replays calls without effect. The policy is evaluated again, and a live fork needs new approvals.
+            // A draft also replays calls that had no effect. The policy is evaluated again, and a live fork needs new
+            // approvals.
             let is_settled =
                 output.is_some() && (entry.state != CallState::Denied || entry.settled_by.is_some());
             if is_in_effect || is_draft && is_settled && (entry.effect.writes() || entry.approval.is_some()) {
@@ -123,7 +126,7 @@ impl Inheritance {
         inheritance
     }
 
-    /// Adds the writes of a live fork. `tasks` maps its tasks to this job's.
+    /// Adds the writes of a live fork. `tasks` maps that fork's task IDs to this job's.
     pub fn add_fork(&mut self, fork: &JobState, tasks: &BTreeMap<TaskId, TaskId>) {
         for entry in fork.calls.in_effect() {
             self.add(fork.job_id, entry, tasks, None);
@@ -131,7 +134,7 @@ impl Inheritance {
         self.note_rival(fork);
     }
 
-    /// Returns the tool and the arguments of each call.
+    /// Returns the tool name and argument digest of each call.
     pub fn arguments(&self) -> Vec<(String, Digest)> {
         self.calls
             .iter()
@@ -139,7 +142,8 @@ impl Inheritance {
             .collect()
     }
 
-    /// Lets the call at a position of [`Self::arguments`] be found as this job's tool identifies it. An earlier version or bundle may not have.
+    /// Indexes the call at `position` in [`Self::arguments`] by the identity that this job's tool gives it. An older
+    /// version or bundle may have identified it differently.
     pub fn identify(&mut self, position: usize, arguments: &Value, tool: Option<&OwnTool>) {
         let entry = &mut self.calls[position].entry;
         entry.normalized.push(normalized_digest(arguments));
@@ -181,12 +185,13 @@ impl Inheritance {
         });
     }
 
-    /// Whether the parent reused earlier work for a task, so that it has no steps to serve.
+    /// Whether the parent reused earlier work for a task, and therefore has no steps to serve.
     pub fn was_reused(&self, task_id: TaskId) -> bool {
         self.reused.contains(&task_id)
     }
 
-    /// Returns the call that answers this one, preferring those of the same task. Each answers one call of a run.
+    /// Finds an inherited call to replay for `intent`, preferring one from the same task. Each is replayed at most once
+    /// per run.
     pub(super) fn call(
         &self,
         job: &JobState,
@@ -212,14 +217,14 @@ impl Inheritance {
         let open = open.filter(|call| {
             self.rows.is_empty() || self.rows.is_latest(root_of(job, task_id), call.entry.call_id)
         });
-        // A call that the parent had answered from its own record is no second write.
+        // A call that the parent replayed from its own ledger is not a second write.
         let open =
             open.filter(|call| call.entry.replays.is_none_or(|of| self.get(of).is_none()) || is_served());
         let open = open.filter(|call| call.task_id == Some(task_id) || !is_superseded(&call.entry));
         open.min_by_key(|call| (call.task_id != Some(task_id), self.positions[&call.entry.call_id]))
     }
 
-    /// Returns the reason why a new write may repeat an inherited one with other arguments.
+    /// Returns a warning if a new write may duplicate an inherited one despite having different arguments.
     pub(super) fn doubt(&self, job: &JobState, task_id: TaskId, tool: &str) -> Option<&'static str> {
         if let Some(doubt) = self.turns.doubt(job, tool) {
             return Some(doubt);
@@ -234,7 +239,7 @@ impl Inheritance {
         self.calls.iter().any(is_open).then_some("the forked job has called this tool with other arguments, which may differ only by the order of changes to a shared artifact")
     }
 
-    /// Adds the writes of another job over the same rows. `own` has this job's task for each key of the column `key`.
+    /// Adds the writes of another job over the same rows. `own` maps each value of the column `key` to this job's task.
     pub fn add_rows(
         &mut self,
         other: &JobState,
@@ -256,10 +261,10 @@ impl Inheritance {
         }
     }
 
-    /// Adds the writes that another turn of a job's conversation shares with it.
+    /// Adds the writes that another turn of the job's conversation shares.
     pub(crate) fn add_turn(&mut self, job: &JobState, turn: &TurnWrites) {
         for entry in &turn.writes {
-            // A turn that is redone or forked later replays what it did at first.
+            // A turn that is redone or forked later replays the same writes as the first time.
             let was_replayed = self.replayed.contains(&entry.call_id)
                 || job
                     .calls
@@ -282,12 +287,12 @@ impl Inheritance {
         self.calls.get(*self.positions.get(&call_id)?)
     }
 
-    /// Returns the calls with this identity.
+    /// Returns the calls with this `once` identity.
     pub(super) fn with_once(&self, once: Digest) -> impl Iterator<Item = &LedgerEntry> {
         self.with_digest(once).map(|call| &call.entry)
     }
 
-    /// Returns the writes that the task of a call has made after it.
+    /// Returns the writes in effect that a call's task made after that call.
     pub(super) fn writes_after(&self, call_id: ToolCallId) -> impl Iterator<Item = &LedgerEntry> {
         let from = self
             .positions
@@ -305,7 +310,7 @@ impl Inheritance {
         positions.map(|position| &self.calls[*position])
     }
 
-    /// Returns the answer that the parent got to the same question.
+    /// Returns the answer that the parent received to the same question.
     pub(super) fn answer(
         &self,
         task_id: TaskId,
@@ -321,7 +326,7 @@ impl Inheritance {
 }
 
 impl InheritedCall {
-    /// Returns the order that gives an agent the outcome that the parent's agent read.
+    /// Returns the order that replays the outcome that the parent's agent read.
     pub(super) fn order(&self) -> Option<CallOrder> {
         self.output.map(CallOrder::Recorded)
     }

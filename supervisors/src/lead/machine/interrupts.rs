@@ -1,4 +1,4 @@
-//! An interrupted turn lets its writes in flight end, and starts no others.
+//! Interrupted conversation turns, which finish their writes in flight but start no new ones.
 
 use anthill_actors::dispatch::CallOrder;
 use anthill_contracts::job::call::CallState;
@@ -7,11 +7,12 @@ use super::dispatch::Pending;
 use super::ending::Closing;
 use super::{Bugs, Lead};
 
-/// How long an interrupted agent waits before it asks for its write again.
+/// The delay before an interrupted agent requests its write again.
 const CANCEL_WAIT_MS: u64 = 250;
 
 impl<B: Bugs> Lead<B> {
-    /// Whether a call is a new write of an interrupted turn, or of a team that is about to restart. If so, its agent has been told to wait.
+    /// Orders the agent to wait if the call is a new write of an interrupted turn, or of a team that is about to
+    /// restart. Returns whether it did.
     pub(super) fn awaits_cancel(&mut self, call: &Pending<'_>) -> bool {
         let task_id = call.from.task_id;
         let is_stopping = self.is_interrupted || self.awaits_restart(task_id);
@@ -22,7 +23,7 @@ impl<B: Bugs> Lead<B> {
         waits
     }
 
-    /// Cancels an interrupted turn whose last write has ended, before it pays for another model call.
+    /// Cancels an interrupted turn once its last write has ended, before it pays for another model call.
     pub(super) fn cancel_if_interrupted(&mut self) {
         if self.is_interrupted
             && self

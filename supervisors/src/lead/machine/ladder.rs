@@ -1,17 +1,17 @@
-//! The ladder: where checks have refused the work of a model in all rounds, or the model has stalled, a larger one of
-//! its list takes the task over.
+//! Model escalation: if a model's work is rejected in every round, or the model stalls, the next larger model in its
+//! list takes over the task.
 //!
-//! Refusals count by a contract, a program, a check in Rust or a critic. A stalled agent hands its task on at once: to
-//! let the same model begin anew costs steps that the larger one needs. A model that doubts itself hands nothing on,
-//! and neither does a failure that says nothing of the work, such as a provider that fails, a used-up budget or a
-//! cancelled job. The choice rejected was to ask the larger model for a verdict first: that costs as much as its work,
-//! and checks have given the verdict already.
+//! A rejection may come from a contract, a program, a Rust check or a critic. A stalled agent escalates immediately,
+//! because restarting the same model would use steps that the larger one needs. A model's doubt about its own work does
+//! not escalate, nor does a failure that is unrelated to the work, such as a provider error, an exhausted budget or a
+//! cancellation. The larger model is not asked for a verdict first, because that costs as much as doing the work and
+//! the checks have already given one.
 //!
-//! A task is handed on at most as often as its list is long, and gets no new budget for it: what a task may spend was
-//! told before the job began. So a model leaves the last steps to the next one; else a model whose loop is found late
-//! would take them all.
+//! A task escalates at most once per model in its list. It gets no new budget, because its spending limit was announced
+//! before the job started. Each model therefore leaves the last few steps to the next one. Otherwise a model whose loop
+//! is detected late would use them all.
 //!
-//! While work goes on with [less](Level) than usual, what has begun so stays with its smallest model.
+//! A task that started at a degraded [`Level`] stays on its smallest model while the degradation lasts.
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_actors::worker::RefusedWork;
@@ -35,12 +35,12 @@ use super::parts::pinned_model;
 use super::record::Record;
 use super::shares::agents_left;
 
-/// How many steps of its task a model leaves to the next one of its list, once it has taken as many itself: enough for
-/// a question, a look at the documents, an answer, and that answer mended. More would be missing where a model gets on
-/// and only takes long.
+/// The number of a task's steps that a model leaves to the next one, once it has taken that many itself. This covers a
+/// model call, a document read, an answer and one revision. Leaving more would starve a model that is slow but making
+/// progress.
 pub(super) const STEPS_FOR_NEXT: u64 = 4;
 
-/// Tasks that larger models take over.
+/// Escalates tasks to larger models.
 #[derive(Debug)]
 pub(super) struct Ladder<'a> {
     pub(super) record: &'a mut Record,
@@ -49,7 +49,7 @@ pub(super) struct Ladder<'a> {
 }
 
 impl Ladder<'_> {
-    /// Hands a task on whose work was refused for this reason; false where there is none to take it over.
+    /// Escalates a task whose work was rejected for `reason`. Returns `false` if no model can take it over.
     pub(super) fn climb(&mut self, task_id: TaskId, reason: ReasonCode, detail: &str) -> bool {
         let Some(escalation) = self.escalation(task_id, reason, detail) else {
             return false;
@@ -60,8 +60,8 @@ impl Ladder<'_> {
         true
     }
 
-    /// Puts on record with which model of its list a worker begins, where no receipt says so. Else only the work that this model
-    /// was refused would count for it.
+    /// Journals the model that a worker starts with, unless a receipt names it. Without this, only the model's rejected
+    /// work would be attributed to it.
     pub(super) fn note_model(&mut self, worker: AgentKey) {
         if let Some(model) = self.unrecorded_model(worker).cloned() {
             let task_id = worker.task_id;
@@ -77,14 +77,15 @@ impl Ladder<'_> {
             return None;
         }
         let role = self.roles.get(author_of(job, worker.task_id)?)?;
-        // The job's list is for roles that ask a model; of a program that is known only where it names models itself.
+        // The job's model list applies to roles that call a model. A program is known to do so only if its role names
+        // models.
         let has_list =
             (role.is_model() || !role.spec.models.is_empty()) && spec.models_of(Some(&role.spec)).len() > 1;
         let model = usual_model(spec, Some(&role.spec), task.level);
         (has_list && task.model.as_deref() != Some(model)).then_some(model)
     }
 
-    /// Whether a worker gets no further step, because the last ones of its task are for the next model of the list.
+    /// Whether a worker must be denied further steps, because its task's last steps are reserved for the next model.
     pub(super) fn keeps_steps(&self, from: AgentKey) -> bool {
         let job = &self.record.job;
         let left = job.ledger.task_left(from.task_id, Dimension::Steps);
@@ -93,13 +94,13 @@ impl Ladder<'_> {
         if from.kind != AgentKind::Worker || !are_last {
             return false;
         }
-        // A program asks by its own plan, and would ask for as much with another model.
+        // A program decides on its own calls, so it would need just as many steps with another model.
         let next = self.next_model(from.task_id);
         next.is_some_and(|(role, _)| role.is_model())
     }
 
-    /// The failure as the lead takes it: a worker that lacks steps only because the last ones are kept for the next
-    /// model has stalled.
+    /// Reclassifies a failure as a stall if the worker ran out of steps only because the last ones are reserved for the
+    /// next model.
     pub(super) fn judged(&self, from: AgentKey, failure: AgentFailure) -> AgentFailure {
         let lacks_steps = failure.reason == ReasonCode::BudgetExhausted(Dimension::Steps);
         if !lacks_steps || !self.keeps_steps(from) {
@@ -136,8 +137,8 @@ impl Ladder<'_> {
         })
     }
 
-    /// The role of a task's worker, with the model whose turn it is and the next one of its list; nothing where that
-    /// could not take the task over.
+    /// Returns the worker's role with its current model and the next one in its list, or `None` if the task cannot
+    /// escalate.
     fn next_model(&self, task_id: TaskId) -> Option<(&ReadyRole, [&ModelName; 2])> {
         let job = &self.record.job;
         let spec = job.spec.as_ref()?;
@@ -158,25 +159,25 @@ impl Ladder<'_> {
         let models = spec.models_of(Some(&role.spec));
         let place = models.iter().position(|model| model == from)?;
         let to = models.get(place + 1)?;
-        // A program that has asked no model would do the same again.
+        // A program that called no model would behave the same with another one.
         let has_asked = last_question(task, task.refused_tiers.len()).is_some();
-        // The agent that has failed is one of those that are left.
+        // The remaining agents include the one that just failed.
         let has_agent = agents_left(job, task_id).is_none_or(|left| left > 1);
-        // A model that could not be asked takes nothing over.
+        // The next model needs at least one step.
         let has_step = job.ledger.task_left(task_id, Dimension::Steps) != Some(0);
         let may_retry = !forbids_retry(job, task_id);
         (has_asked && has_agent && has_step && may_retry).then_some((role, [from, to]))
     }
 }
 
-/// The last step in which one of a task's models was asked for the work.
+/// Returns the last model call that the given tier made while working on the task.
 fn last_question(task: &TaskState, tier: usize) -> Option<&StepRecord> {
     let asks = |step: &&StepRecord| step.phase == Phase::Work && matches!(step.kind, StepKind::Model { .. });
     task.steps_of_tier(tier).iter().rfind(asks)
 }
 
-/// The refused work of the model before, for the one that has taken the task over. Nothing once the task was reopened,
-/// because that work was for other input, and nothing of a stalled model, which has left no answer to show.
+/// Returns the previous model's rejected work, to show to the model that took over. Returns `None` if the task was
+/// reopened since, because that work had different input, or if the model stalled and left no answer.
 pub(super) fn refused_work(task: &TaskState) -> Option<RefusedWork> {
     let (last, before) = task.refused_tiers.split_last()?;
     let escalation = &last.escalation;
@@ -202,8 +203,7 @@ pub(super) fn refused_work(task: &TaskState) -> Option<RefusedWork> {
     })
 }
 
-/// What an event says of the work of one model of a list: its role, which model of the task it is, from 1, and what
-/// became of the work.
+/// If `event` ends one model's work on a task, returns the role, the model's tier (from 1) and the outcome.
 pub fn tier_end<'a>(job: &'a JobState, event: &JobEvent) -> Option<(&'a str, usize, TierOutcome)> {
     let (JobEvent::TaskEscalated { task_id, .. }
     | JobEvent::TaskSucceeded { task_id, .. }

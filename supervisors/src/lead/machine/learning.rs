@@ -1,23 +1,25 @@
-//! What a job takes from the knowledge, and what it hands back.
+//! A job's use of the knowledge actor: recalling signals for its agents, and reporting their outcomes.
 //!
-//! An agent is shown what others have learned once, before its first step; the receipt is on record and serves every
-//! later attempt and round, so that a resumed task asks what it asked before. When the work behind a receipt has been
-//! judged, its outcome is told to the knowledge until that acknowledges or the shell gives up; a receipt that is on
-//! record without its acknowledgement is told again by the next lead, for telling twice has one effect. The choice
-//! rejected was to let agents ask by themselves: then what they saw would be in no journal.
+//! Signals are recalled for an agent once, before its first step. The receipt is journaled and reused by every later
+//! attempt and round, so a resumed task sends the same prompts. Agents do not recall for themselves, because what they
+//! saw would then be in no journal. Once the work has been judged, its outcome is reported until the knowledge actor
+//! acknowledges it or the shell gives up. Reports are idempotent, so the next lead reports any journaled receipt that
+//! has no acknowledgement.
 //!
-//! Before the first agent is shown anything, the knowledge is asked to hold what it knows, and the answer is on record.
-//! Every lead of the job asks once, for an earlier one may have died in between: what is held already is answered, and
-//! another moment is recorded only where what was held is gone. Everything that is drawn by lot follows from that moment
-//! and from what a task is: neither the job's id, nor its time, nor the order in which tasks end has a part in it.
+//! Before the first recall, the knowledge actor pins a snapshot, which is journaled. Every lead of the job requests the
+//! pin once, because an earlier lead may have died in between. An existing pin is returned as it is, and a new snapshot
+//! is journaled only if the old one is gone. All random choices derive from the snapshot and the task's content, never
+//! from the job's ID, its time, or the order in which tasks end.
 //!
-//! What an outcome is: the critic's measure of a first version that was accepted; 0 for work that the critic rejected,
-//! even if a revision passed, or that never fitted its contract, because it cannot be used, whether its task fails or a larger model takes
-//! it over; and 0 for a stalled model from which a larger one has taken over. Work that nothing has measured is good by
-//! the word of its agent, which moves no weight. The `until` of a subplan is no measure: it looks at what an agent has
-//! written, which may be an honest verdict on the work of another one. A budget that is used up, a crash, a provider
-//! that fails or a cancelled job say nothing of the work, and are no outcome. Neither is what comes of work that went on with
-//! less than usual: another model, or a longer prompt, might have done it.
+//! Outcomes are scored as follows:
+//!
+//! - An accepted first version gets the critic's score.
+//! - Work that the critic rejected gets 0, even if a revision passed. So does work that never met its contract, whether
+//!   its task fails or escalates, and the work of a stalled model whose task escalates.
+//! - Work that nothing measured is self-reported as good, which changes no weights. A subplan's `until` is not a
+//!   measurement, because it tests an agent's output, which may be an honest verdict on another agent's work.
+//! - An exhausted budget, a crash, a provider failure or a cancellation is no evidence about the work, and yields no
+//!   outcome. Neither does degraded work, which another model or a longer prompt might have done better.
 
 use anthill_actors::agent::AgentKind;
 use anthill_bundle::roles::Roles;
@@ -45,26 +47,22 @@ use super::standing::Standing;
 use super::{Bugs, Closing, Lead, LeadState, LeadStep, choices};
 use crate::lead::budgeted_job::BudgetedJob;
 
-/// The score of work that is as good as can be.
+/// The maximum score.
 const SCORE_FULL: u16 = 1000;
 
-/// How often a lead takes what is known now in the place of what is gone.
+/// Maximum number of times that a lead replaces a lost snapshot with the current knowledge.
 pub(super) const LOST_MAX: u32 = 3;
 
-/// Whether the knowledge is known to hold what the job began with.
+/// The state of a lead's request to pin the job's knowledge snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Holding {
-    /// This lead has not asked yet.
     #[default]
     Unasked,
-    /// It has asked.
     Asked,
-    /// It holds this.
     Held(Cut),
 }
 
-/// What the journal of a job that has ended holds of runs whose end the knowledge has not acknowledged, as the job's
-/// own lead would have told it.
+/// Returns the unacknowledged run reports of a job that has ended, as its own lead would have sent them.
 pub fn unreported(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
     let mut lead = Lead::new(job, 0, Roles::none());
     lead.record.now = ended_at;
@@ -91,7 +89,7 @@ pub fn unreported(job: BudgetedJob, ended_at: Timestamp) -> Vec<RunReport> {
 }
 
 impl Record {
-    /// Tells the knowledge how a task came out, once that is durable.
+    /// Reports a task's outcome to the knowledge actor, once that outcome is durable.
     pub(super) fn conclude_task(&mut self, task_id: TaskId) {
         if self.open_receipt(task_id).is_none() || self.awaits_round(task_id) {
             return;
@@ -104,8 +102,7 @@ impl Record {
         self.conclude(worker_of(&self.job, task_id), outcomes);
     }
 
-    /// Tells how the work of those models came out that larger ones have taken a task over from, where that was not
-    /// told yet.
+    /// Reports the unreported outcomes of the models that a task has escalated from.
     pub(super) fn conclude_refused(&mut self, task_id: TaskId) {
         let tiers = self.job.tasks.get(&task_id);
         for tier in 0..tiers.map_or(0, |task| task.refused_tiers.len()) {
@@ -117,7 +114,7 @@ impl Record {
         }
     }
 
-    /// Tells how these tasks came out, where they have ended and that was not told yet.
+    /// Reports the outcome of each of these tasks that has ended and is not reported yet.
     pub(super) fn conclude_waiting(&mut self, tasks: Vec<TaskId>) {
         for task_id in tasks {
             let receipt_id = worker_of(&self.job, task_id);
@@ -129,7 +126,7 @@ impl Record {
         }
     }
 
-    /// Tells again what an earlier lead was told no acknowledgement of.
+    /// Resends the reports for which an earlier lead received no acknowledgement.
     pub(super) fn conclude_ended(&mut self) {
         let tasks = self.job.tasks.iter();
         let handed_on = tasks.filter(|(_, task)| !task.refused_tiers.is_empty());
@@ -153,7 +150,8 @@ impl Record {
         }
     }
 
-    /// Tells how the tasks of a subplan came out that have waited for its end, if this task is its own.
+    /// If `task_id` is a repeated subplan's own task, reports the outcomes of the tasks that were waiting for that
+    /// subplan to end.
     pub(super) fn conclude_round(&mut self, task_id: TaskId) {
         let own = self.job.node_of(task_id).filter(|(_, node)| is_repeated(node));
         if let Some((plan, (_, subplan))) = self.job.plan.as_ref().zip(own) {
@@ -196,7 +194,7 @@ impl Record {
         }
     }
 
-    /// Whether the knowledge was told of a run and has not acknowledged it yet.
+    /// Whether any run report is still waiting for its acknowledgement.
     pub(super) fn is_reporting(&self) -> bool {
         let mut phases = self.receipts.values();
         phases.any(|phase| matches!(phase, ReceiptPhase::Reported(..)))
@@ -204,7 +202,7 @@ impl Record {
 
     fn run_report(&self, receipt: Receipt, state: &ReceiptState, outcomes: Vec<Outcome>) -> RunReport {
         let spec = self.job.spec.as_ref();
-        // A fork repeats runs that have been counted.
+        // A fork repeats runs that were already counted.
         let is_telling = !self.had_less(state.task_id) && self.job.fork().is_none();
         RunReport {
             outcomes: outcomes.into_iter().filter(|_| is_telling).collect(),
@@ -222,7 +220,7 @@ impl Record {
         }
     }
 
-    /// Whether checks have refused the work of a worker to the end.
+    /// Whether checks rejected a worker's final version.
     fn was_refused(&self, receipt_id: ReceiptId, task_id: TaskId) -> bool {
         let Some(task) = self.job.tasks.get(&task_id) else {
             return false;
@@ -235,9 +233,9 @@ impl Record {
         task.is_refused(task_id, receipt_id) || (receipt_id == task.worker_receipt(task_id) && has_failed())
     }
 
-    /// What the run behind a receipt has spent: the recorded steps of its agent, over all attempts, and for a planner
-    /// those of the whole job, for that is what the shape of a plan decides. The journal holds them, so every lead
-    /// says the same of it.
+    /// Returns the tokens spent by a receipt's run: its agent's recorded steps across all attempts. A planner is
+    /// attributed the whole job's steps, because the plan's shape determines them. The result depends only on the
+    /// journal, so every lead computes the same one.
     fn spent_behind(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<Spent> {
         let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
         if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
@@ -258,7 +256,7 @@ impl Record {
         Some(spent(steps.iter().filter(|step| step.phase == phase)))
     }
 
-    /// What a run hands in: lessons of work that was not judged are none.
+    /// Returns the lessons that a run proposes. Work that was not judged proposes none.
     fn lessons_of(&self, receipt_id: ReceiptId, state: &ReceiptState) -> Vec<Proposal> {
         let task = self.job.tasks.get(&state.task_id);
         let is_judged = task.is_some_and(|task| match task.status {
@@ -288,7 +286,7 @@ impl Record {
             .collect()
     }
 
-    /// What a task's worker was shown, where the knowledge has not heard how that ended.
+    /// Returns the receipt of a task's worker, if its outcome has not been acknowledged yet.
     pub(super) fn open_receipt(&self, task_id: TaskId) -> Option<&Receipt> {
         if self.job.receipts.is_empty() {
             return None;
@@ -323,20 +321,20 @@ impl Record {
                     outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::Judge));
                 }
                 if outcomes.is_empty() {
-                    // Where nothing has measured the work, that it is good is what its agent says by handing it in.
+                    // Unmeasured work is self-reported: by submitting it, the agent claims that it is good.
                     outcomes.push(self.outcome(receipt_id, SCORE_FULL, EvidenceClass::SelfReport));
                 }
-                // Routing weighs a model's revisions by their cost instead.
+                // For a routed model, revisions are accounted for by their cost instead.
                 if task.model.is_none() && was_revised(task) {
                     outcomes = as_first_attempt(outcomes);
                 }
                 outcomes
             }
-            // Nothing is wrong with it that a program can find; a person did not like it.
+            // No check found a problem, and only a reviewer's opinion rejected the work.
             (TaskStatus::Failed, Some(ReasonCode::CriticRejected), Some(review)) if is_opinion(review) => {
                 vec![self.outcome(receipt_id, 0, EvidenceClass::Judge)]
             }
-            // The version stands and no critic could say what it is worth: that is the critic's failure.
+            // The version exists, but no critic produced a valid verdict. That is the critic's failure.
             (TaskStatus::Failed, Some(ReasonCode::ContractViolation), _) if task.unreviewed().is_some() => {
                 Vec::new()
             }
@@ -347,7 +345,7 @@ impl Record {
         }
     }
 
-    /// The outcome of work that checks have refused, after which a larger model has taken the task over.
+    /// Returns the outcome of a tier whose work was rejected before the task escalated.
     fn outcome_of_refused(&self, task_id: TaskId, task: &TaskState, tier: usize) -> Option<Outcome> {
         let class = match task.refused_tiers.get(tier)?.escalation.reason {
             ReasonCode::OpinionRejected => EvidenceClass::Judge,
@@ -384,8 +382,8 @@ impl Record {
             .collect()
     }
 
-    /// Whether later work agreed with a critic is mostly unknown. It is wrong for certain where a check of the whole
-    /// refused what it had accepted, or where it gave no verdict that fits its contract.
+    /// Returns 0 if a critic is known to have been wrong: a later `check` node rejected what it accepted, or it gave no
+    /// verdict that met its contract. Otherwise its accuracy is unknown.
     fn score_of_critic(&self, task_id: TaskId, task: &TaskState) -> Option<u16> {
         let gave_none = task.reason == Some(ReasonCode::ContractViolation) && task.unreviewed().is_some();
         let (_, node) = self.job.node_of(task_id)?;
@@ -399,8 +397,8 @@ impl Record {
         (gave_none || (contradicted && task.status == TaskStatus::Succeeded)).then_some(0)
     }
 
-    /// The subplan that a task works on once more because its last result did not meet its `until`, as a node in force
-    /// was told.
+    /// Returns the subplan that a task is redoing because the previous result did not meet its `until`, with that
+    /// condition. Returns `None` for the task of a dropped node.
     fn mended_by(&self, task_id: TaskId) -> Option<(usize, &Condition)> {
         let (plan, (index, node)) = self.job.plan.as_ref().zip(self.job.node_of(task_id))?;
         if node.within.is_none() || self.job.nodes[index].is_dropped() {
@@ -414,13 +412,14 @@ impl Record {
         Some((self.job.node_index(&subplan.id)?, subplan.until.as_ref()?))
     }
 
-    /// Whether it is still open if this round of a subplan passes: the lesson of that is told with the task's outcome.
+    /// Whether a task's report must wait for the result of its subplan's round, because it includes the lesson from
+    /// that round.
     fn awaits_round(&self, task_id: TaskId) -> bool {
         let mended = self.mended_by(task_id);
         mended.is_some_and(|(subplan, _)| !self.job.nodes[subplan].is_complete())
     }
 
-    /// What the result of a subplan meets now that a task has worked on it once more.
+    /// Returns the `until` condition that a subplan met after this task redid its work.
     fn met_by_round(&self, task_id: TaskId) -> Option<&Condition> {
         let (subplan, until) = self.mended_by(task_id)?;
         let state = &self.job.nodes[subplan];
@@ -428,7 +427,7 @@ impl Record {
     }
 }
 
-/// Returns what the worker behind a report has cost, if a check has judged its work.
+/// Returns the cost of the worker that a report is about, if a check judged its work.
 pub(in crate::lead) fn cost_of(job: &JobState, report: &RunReport) -> Option<WorkCost> {
     let Receipt {
         task_id, receipt_id, ..
@@ -466,8 +465,8 @@ fn was_revised(task: &TaskState) -> bool {
     violations.any(|violation| violation.reason.judges_work())
 }
 
-/// Scores revised work by its rejected first version. The final score remains as the agent's own report, which moves no weight
-/// but lets it give advice.
+/// Scores revised work as its rejected first version. The final score is retained as a self-report, which changes no
+/// weights but lets the agent propose lessons.
 fn as_first_attempt(mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
     let measured = outcomes
         .first()
@@ -489,7 +488,7 @@ fn score(review: &Review) -> Option<u16> {
     Some(u16::try_from(score_milli).unwrap_or(SCORE_FULL))
 }
 
-/// What a plan was worth, as far as that can be said already.
+/// Returns the plan's score, if it can be determined yet.
 pub(super) fn score_of_plan<B: Bugs>(lead: &Lead<B>) -> Option<u16> {
     match &lead.planning.failure {
         Some(_) => score_of_planning(&lead.record.job),
@@ -498,17 +497,17 @@ pub(super) fn score_of_plan<B: Bugs>(lead: &Lead<B>) -> Option<u16> {
     }
 }
 
-/// What a plan was worth that did not come about: nothing where it was refused.
+/// Returns the score of failed planning: 0 if the proposals were rejected, and otherwise `None`.
 fn score_of_planning(job: &BudgetedJob) -> Option<u16> {
     let planning = job.tasks.get(&TaskId::planning(job.job_id));
-    // One that was cancelled with its job was given no verdict of its own.
+    // A planning task that was cancelled with its job has no verdict of its own.
     let planning = planning.filter(|task| task.status != TaskStatus::Cancelled);
     let reason = planning.and_then(|task| task.reason);
     let refused = reason.map_or(!job.refused.is_empty(), ReasonCode::judges_work);
     refused.then_some(0)
 }
 
-/// What a plan was worth: the final review's score of what came out of it, and nothing where its work was refused.
+/// Returns the score of a plan that ran: the final review's score of its result, or 0 if its work was rejected.
 fn score_of_result(standing: Standing<'_>) -> Option<u16> {
     if let Some(index) = standing.first_unsound() {
         let cause = standing.cause_of(index);
@@ -522,7 +521,7 @@ fn score_of_result(standing: Standing<'_>) -> Option<u16> {
     reviews.next().and_then(score)
 }
 
-/// Whether nothing but an opinion has spoken against the work.
+/// Whether all of a review's violations come from a reviewer's opinion rather than a check.
 pub(super) fn is_opinion(review: &Review) -> bool {
     let by_opinion = |reason| reason == ReasonCode::OpinionRejected;
     review

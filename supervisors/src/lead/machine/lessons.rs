@@ -1,6 +1,7 @@
-//! The lessons of a task: a check's objection, the task as an example with its repair, and what its agent has handed in.
+//! The lessons that a task proposes: a check's objection, the task and its repair as an example, and the agent's own
+//! lessons.
 //!
-//! They are journaled with the version that they came with, so they survive a crash before its review.
+//! They are journaled together with their artifact version, so they survive a crash before its review.
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
@@ -21,14 +22,14 @@ use super::record::Record;
 
 const OBJECTION_BYTES_MAX: usize = 400;
 
-/// The bytes that an example's task, objection and answer share, which leaves room for its labels and for masks.
+/// The bytes shared by an example's task, objection and answer. The limit leaves space for labels and masks.
 const EXAMPLE_BYTES_MAX: usize = 440;
 
-/// The part of those that the task and the objection can each claim.
+/// The part of `EXAMPLE_BYTES_MAX` that the task and the objection are each guaranteed.
 const EXAMPLE_PART_BYTES: usize = 120;
 
 impl Record {
-    /// Records the lessons that hold if this version is accepted.
+    /// Journals the lessons that apply if this version is accepted.
     pub(super) fn keep_lessons(&mut self, task_id: TaskId, mut lessons: Vec<Proposal>, body: &Blob) {
         if self.open_receipt(task_id).is_none() {
             return;
@@ -57,14 +58,14 @@ impl Record {
         self.hand_in(task_id, lessons);
     }
 
-    /// Discards the lessons that the knowledge has not received yet.
+    /// Discards the lessons that have not been sent to the knowledge actor yet.
     pub(super) fn forget_lessons(&mut self, task_id: TaskId) {
         if self.open_receipt(task_id).is_some() {
             self.hand_in(task_id, Vec::new());
         }
     }
 
-    /// Settles the lessons of a task that is about to end. Rejected work leaves only warnings.
+    /// Finalizes the lessons of a task that is about to end. Rejected work yields only warnings.
     pub(super) fn propose(&mut self, task_id: TaskId, failure: Option<ReasonCode>) {
         if failure.is_some_and(|reason| !reason.judges_work()) || self.open_receipt(task_id).is_none() {
             return;
@@ -93,7 +94,7 @@ impl Record {
         state.map_or(&[], |state| &state.proposals)
     }
 
-    /// Returns the first objection as a lesson for the whole role, and the task as an example for similar ones.
+    /// Returns the first objection as a lesson for the whole role, and the task as an example for similar tasks.
     fn lessons_of_objection(&self, task_id: TaskId, accepted: Option<&str>) -> Vec<Proposal> {
         let may_quote = self.job.spec.as_ref().is_some_and(|spec| spec.may_be_quoted());
         let task = self.job.tasks.get(&task_id).filter(|_| may_quote);
@@ -119,7 +120,8 @@ impl Record {
         lessons
     }
 
-    /// Returns a first answer as an example. Only a role that has been rejected before can need one, and its receipt shows that.
+    /// Returns an accepted first answer as an example. Only a role whose work was rejected before needs one, which its
+    /// receipt shows.
     fn accepted_example(&self, task_id: TaskId, answer: &str) -> Option<Proposal> {
         let mut shown = self
             .open_receipt(task_id)?
@@ -127,7 +129,7 @@ impl Record {
             .iter()
             .filter_map(|one| one.body.text());
         shown.find(|text| text.starts_with(OBJECTION_PREFIX) || text.starts_with(EXAMPLE_PREFIX))?;
-        // A part of an answer shows nothing that a whole one would.
+        // A truncated answer is useless as an example.
         let room = EXAMPLE_BYTES_MAX
             .checked_sub(answer.len())
             .filter(|room| *room >= EXAMPLE_PART_BYTES)?;
@@ -167,7 +169,8 @@ impl Record {
     }
 }
 
-/// Orders lessons by their value: those from checks and tools, the agent's own, and last an example, which is the least general.
+/// The sort key for lessons, most valuable first: lessons from checks and tools, then the agent's own, then examples,
+/// which are the least general.
 fn rank(lesson: &Proposal) -> (bool, bool) {
     let is_example = lesson
         .body
@@ -176,7 +179,8 @@ fn rank(lesson: &Proposal) -> (bool, bool) {
     (is_example, lesson.source.is_empty())
 }
 
-/// Returns the first objection of a role's check or critic. Those of the built-in checks only repeat the role's instructions.
+/// Returns the first objection from a role's check or critic. Built-in checks are ignored, because they only repeat the
+/// role's instructions.
 fn first_objection(task: &TaskState) -> Option<&str> {
     let mut violations = task.rejected().flat_map(|review| &review.violations);
     let reasons = [ReasonCode::CheckRejected, ReasonCode::OpinionRejected];
@@ -187,7 +191,7 @@ fn first_objection(task: &TaskState) -> Option<&str> {
     )
 }
 
-/// Whether an objection gives away the answer to its own task, such as "expected billing", which would mislead other tasks.
+/// Whether an objection reveals its task's answer, as in "expected billing". That would mislead other tasks.
 fn states_answer(objection: &str, accepted: Option<&str>) -> bool {
     let objection = objection.to_lowercase();
     let Some(accepted) = accepted else {
@@ -216,7 +220,7 @@ fn has_word(text: &str, word: &str) -> bool {
         })
 }
 
-/// An accepted answer is not called correct, because a check may pass a wrong one.
+/// Formats an example. An accepted answer is not labeled as correct, because a check may pass a wrong one.
 fn example(task: &str, objection: &str, accepted: Option<&str>) -> String {
     let answer_bytes = accepted.map_or(0, str::len);
     let part = EXAMPLE_PART_BYTES.max(EXAMPLE_BYTES_MAX.saturating_sub(answer_bytes) / 2);

@@ -4,28 +4,27 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::ports::sources::{Document, SourceError, Sources};
 
-/// The extracted text of a listed document.
+/// A reference to the extracted text of a listed document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedText {
-    /// Path of the document.
+    /// The document's path.
     pub path: String,
-    /// Hash of the text.
+    /// The digest of the text.
     pub digest: Digest,
-    /// Length of the text.
+    /// The length of the text.
     pub bytes: u64,
 }
 
 /// The extracted text of a document, in memory.
 #[derive(Debug, Clone)]
 pub struct LoadedText {
-    /// Path of the document.
+    /// The document's path.
     pub path: String,
-    /// The text.
     pub body: Blob,
 }
 
 impl ListedText {
-    /// Returns the text of a document, if it was extracted.
+    /// Returns a reference to a document's text, if any was extracted.
     pub(super) fn of(document: &Document) -> Option<Self> {
         Some(Self {
             digest: document.extracted?,
@@ -34,7 +33,8 @@ impl ListedText {
         })
     }
 
-    /// Reads the text, which blocks. Returns nothing if the document has changed; the task that reads it reports that.
+    /// Reads the text with blocking I/O. Returns `None` if the document has changed, which the task that reads it will
+    /// report.
     pub fn load(self, sources: &dyn Sources) -> Result<Option<LoadedText>, AgentFailure> {
         let Self { path, digest, bytes } = self;
         match sources.bytes(&path, 0, bytes).map(Blob::new) {

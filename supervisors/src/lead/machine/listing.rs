@@ -1,4 +1,4 @@
-//! The inputs, listed: one item for each chunk of a document.
+//! The listing of a job's inputs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use anthill_contracts::ports::sources::{Document, Listing};
 
 use super::listed_text::ListedText;
 
-/// The inputs, listed.
+/// A job's input documents, split into items for `map` nodes.
 #[derive(Debug, Clone)]
 pub struct Listed {
     /// One item per chunk of a document.
     pub items: Vec<Arc<Item>>,
-    /// How many documents these are, those that the operating system keeps to itself included.
+    /// The number of documents, including unreadable ones.
     pub documents: usize,
     /// The listing as JSON.
     pub body: Blob,
-    /// The extracted texts that remain to be stored.
+    /// The extracted texts that are not stored yet.
     pub texts: VecDeque<ListedText>,
 }
 
 impl Listed {
-    /// What there is to map over; refused where that is more than a map can take.
+    /// Splits a listing into items. Fails if there are more than a `map` node allows.
     pub fn of(listing: &Listing) -> Result<Self, AgentFailure> {
         let mut items: Vec<Arc<Item>> = listing
             .documents
@@ -62,7 +62,8 @@ impl Listed {
     }
 }
 
-/// A file that the operating system keeps to itself: its reader says so, and can try again when the job is resumed.
+/// Returns the item for a file that cannot be read. Its task reports the error, and can be retried when the job is
+/// resumed.
 fn hidden(path: &str) -> Item {
     Item {
         document: Some(DocumentSlice {
@@ -75,7 +76,7 @@ fn hidden(path: &str) -> Item {
     }
 }
 
-/// One item per chunk of a document.
+/// Returns one item per chunk of a document.
 fn items_of(document: &Document) -> Vec<Item> {
     let starts = std::iter::once(0).chain(document.cuts.iter().copied());
     let ends = document

@@ -1,4 +1,4 @@
-//! Earlier work to look for, and what a job that stops has to show.
+//! Requests to look up earlier work, and to compose a stopped job's partial result.
 
 use std::sync::Arc;
 
@@ -12,26 +12,24 @@ use anthill_contracts::job::plan::{Item, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::native::Natives;
 
-/// Work of which an earlier job may have done the same.
+/// A request to find an earlier job's result for the same work.
 #[derive(Debug, Clone)]
 pub struct Lookup {
-    /// The task.
     pub task_id: TaskId,
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// The task's node.
     pub node: Arc<PlanNode>,
-    /// What it works on, where its node maps over a list.
+    /// The task's item, if it belongs to a `map` node.
     pub item: Option<Arc<Item>>,
-    /// Outputs of the tasks that it builds on.
+    /// The outputs of the task's dependencies.
     pub bodies: Vec<Digest>,
-    /// What these have covered; nothing where the task has an item, whose key is made of that alone.
+    /// The document coverage of those dependencies. Empty if the task has an item, because the key then depends only on
+    /// the item.
     pub covered: Covered,
 }
 
 impl Lookup {
-    /// The key under which the work is kept; `coverage` is [`Self::covered`] with its listing read back, and not asked
-    /// for where the task has an item.
+    /// Returns the memo key of the work. `coverage` is [`Self::covered`] with its listing loaded, and is ignored if the
+    /// task has an item.
     pub fn key(&self, roles: &Roles, natives: &Natives, coverage: &Coverage) -> Option<Digest> {
         let input = match &self.item {
             Some(item) => MemoInput::Item(item),
@@ -44,17 +42,16 @@ impl Lookup {
     }
 }
 
-/// What a stopped job has to show.
+/// The material from which a stopped job's partial result is composed.
 #[derive(Debug, Clone)]
 pub struct PartialResult {
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// The node that makes the job's result.
+    /// The plan node that produces the job's result.
     pub node: Arc<PlanNode>,
-    /// What it has made already.
+    /// The latest finished output that has the result's contract, if any.
     pub finished: Option<Digest>,
-    /// What it would have built on.
+    /// The outputs that the node would have received.
     pub inputs: Vec<Digest>,
-    /// What was read of the job's documents.
+    /// The job's document coverage.
     pub covered: Covered,
 }

@@ -1,4 +1,4 @@
-//! What agents and shells are given to work with: everything that the journal, the bundle and the inputs say of a task.
+//! Builds the inputs for agents and shell actions from the journal, the bundle and the job's documents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,23 +38,22 @@ use super::standing::Standing;
 use super::workspace::copy_of;
 use crate::lead::budgeted_job::BudgetedJob;
 
-/// The note for a task that is done again in a workspace. Others may have built on its merged changes, so they are not reverted.
+/// The note for a task that is redone in a workspace. Its merged changes are not reverted, because other tasks may have
+/// built on them.
 const REDONE: &str = "This task was done before, and the files may still have those changes. Look first, and correct or undo them.";
 
-/// What models cost, as far as anybody has written it down.
+/// The prices of the models whose price is known.
 pub type Prices = BTreeMap<ModelName, Price>;
 
-/// The job with all that an agent's work is made of.
+/// A read-only view of a job, from which agents' inputs are built.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Material<'a> {
     pub(super) standing: Standing<'a>,
     pub(super) job: &'a BudgetedJob,
-    /// Who can work on the job's tasks.
     pub(super) roles: &'a Arc<Roles>,
-    /// What tools there are.
     pub(super) tools: &'a [ToolSpec],
     pub(super) prices: &'a Prices,
-    /// How many documents the job may read, as far as they have been listed in this run.
+    /// The number of input documents, or 0 if they have not been listed in this run.
     pub(super) documents: usize,
     pub(super) listed: Option<&'a Listed>,
     pub(super) owners: &'a Owners,
@@ -62,7 +61,7 @@ pub(super) struct Material<'a> {
 }
 
 impl<'a> Material<'a> {
-    /// How often the work of a task may be mended: as its role says, or else the job.
+    /// Returns how many times a task's work may be revised: its role's limit, or else the job's.
     pub(super) fn rounds_max(&self, task_id: TaskId) -> u32 {
         let role = author_of(self.job, task_id).and_then(|name| self.roles.get(name));
         let own = role.and_then(|role| role.spec.rounds);
@@ -102,7 +101,7 @@ impl<'a> Material<'a> {
     ) -> Option<CriticTask> {
         let (index, node) = self.job.node_of(key.task_id)?;
         let verifies = node.kind == NodeKind::Check;
-        // What is checked once more was made of what its own node was given.
+        // The work that a `check` node verifies was made from the inputs of the node that produced it.
         let maker = self
             .job
             .plan
@@ -208,7 +207,7 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// What a node takes arguments from. One that was skipped has made nothing.
+    /// Returns the outputs from which a node takes its arguments. Skipped nodes have none.
     fn made_for(&self, node: &PlanNode) -> BTreeMap<String, Made> {
         let made = node.takes_from().filter_map(|of| {
             let Output { body, is_text } = self.output_of(node, of).ok()?;
@@ -231,7 +230,7 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// The version that waits for its review.
+    /// Returns the version that is waiting for review.
     fn subject(&self, task_id: TaskId, node: &PlanNode, task: &TaskState) -> Option<Subject> {
         let newest = if self.planted.reviews_first_version {
             task.versions.first()
@@ -310,7 +309,7 @@ impl<'a> Material<'a> {
         })
     }
 
-    /// The contract of what a node makes.
+    /// Returns the contract of a node's output.
     fn contract_of(&self, node: &PlanNode) -> Option<&'a str> {
         let role = self
             .roles
@@ -343,7 +342,8 @@ impl<'a> Material<'a> {
         })
     }
 
-    /// What a node must look into before it begins; why it is skipped, where there is nothing to look into.
+    /// Returns the query that must be evaluated before a node can start, if any. Returns the reason for skipping the
+    /// node if an output that the query needs is missing.
     pub(super) fn reading_of(&self, index: usize, node: &PlanNode) -> Result<Option<Reading>, String> {
         let state = &self.job.nodes[index];
         let is_decided = match node.kind {
@@ -354,7 +354,7 @@ impl<'a> Material<'a> {
             return Ok(None);
         }
         let condition = match (node.kind, &node.when) {
-            // Whether it begins is asked of those who begin it.
+            // A subplan's `when` is evaluated by its first nodes, so only `until` applies here.
             (NodeKind::Subplan, _) => node.until.as_ref().zip(node.deps.last()),
             (_, when) => when.as_ref().map(|when| (when, &when.of)),
         };
@@ -381,7 +381,7 @@ impl<'a> Material<'a> {
         Ok(Some(reading).filter(|reading| reading.question.is_some() || reading.bodies().next().is_some()))
     }
 
-    /// Returns the question of an `ask` node, unless it is plain text about nothing.
+    /// Returns an `ask` node's question template, unless it is plain text with no outputs to show.
     fn question_of(&self, node: &PlanNode) -> Option<QuestionDraft> {
         const OUTPUTS_MAX: usize = 1000;
         let template = node.instructions.clone().filter(|_| node.kind == NodeKind::Ask)?;
@@ -397,7 +397,7 @@ impl<'a> Material<'a> {
                 let is_text = self.contract_of(maker) == Some(TEXT);
                 let bodies = outputs_for(self.job, node, [index]).into_iter().take(OUTPUTS_MAX);
                 let outputs = bodies.map(|body| Output { body, is_text }).collect();
-                // A subplan prefixes the names of its nodes.
+                // A subplan prefixes the IDs of its nodes.
                 let own = maker
                     .within
                     .as_ref()
@@ -417,7 +417,7 @@ impl<'a> Material<'a> {
         })
     }
 
-    /// The only thing that another node has made, as this one is handed it.
+    /// Returns the single output of the node `name`, as `node` receives it.
     pub(super) fn output_of(&self, node: &PlanNode, name: &str) -> Result<Output, String> {
         let nothing = || format!("`{name}` produced no output");
         let index = self.job.node_index(name).ok_or_else(nothing)?;
@@ -429,7 +429,8 @@ impl<'a> Material<'a> {
         })
     }
 
-    /// What a map fans out to: what it did before, where only its condition was looked at anew.
+    /// Returns the items that a `map` node expands to, or `None` if the inputs must be listed first. A node whose
+    /// condition was merely re-evaluated retains its previous items.
     pub(super) fn items_of(&self, index: usize, node: &PlanNode) -> Option<Vec<Arc<Item>>> {
         let before = self.standing.items_before(index);
         if !before.is_empty() {
@@ -442,12 +443,12 @@ impl<'a> Material<'a> {
                 let items = items.iter().map(|text| Arc::new(Item::written(&**text)));
                 Some(items.collect())
             }
-            // It was looked for in an output, or there is none.
+            // The list has already been read from an output, or does not exist.
             ListSource::Output { .. } => Some(Vec::new()),
         }
     }
 
-    /// How many documents were not read because of a failure, and why; nothing where all were.
+    /// Describes how many documents failed to be read and why. Returns `None` if none failed.
     pub(super) fn words_of_unread(&self) -> Option<String> {
         let unread = self.job.unread();
         if unread.is_empty() {
@@ -472,7 +473,7 @@ impl<'a> Material<'a> {
     }
 }
 
-/// What there is to read in an item.
+/// Returns a digest of an item's content.
 pub(super) fn content_of(item: &Item) -> Digest {
     match &item.document {
         Some(DocumentSlice {

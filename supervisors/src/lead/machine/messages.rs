@@ -1,4 +1,5 @@
-//! What the lead hears and what it says: every step is a finished value, which the shell performs as it stands.
+//! The inputs and actions of the lead's state machine. Each action is self-contained, so the shell performs it without
+//! further decisions.
 
 use std::sync::Arc;
 
@@ -31,53 +32,50 @@ use super::planning::{PlanProposal, PlanRequest};
 use super::questions::PersonAnswer;
 use super::reading::{Found, Reading};
 
-/// Numbers from outside that a step may need.
+/// The values that the shell supplies with each input.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cx {
-    /// Milliseconds of wall time since this run began, by the monotonic clock.
+    /// Milliseconds since this run started, by the monotonic clock.
     pub run_ms: u64,
-    /// A random number.
     pub random: u64,
-    /// The time, for people. Nothing is decided by it but when the time for their answers is over.
+    /// The wall clock time, used for timestamps and deadlines.
     pub now: Timestamp,
-    /// With how much less than usual the job's next tasks begin.
+    /// The degradation level at which the job's next tasks start.
     pub level: Level,
 }
 
-/// Work that a person calls wrong: it is done anew, and what was built on it as well.
+/// A person's rejection of a task's work. The task is redone, along with everything built on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invalidation {
-    /// The task that has done it.
     pub task_id: TaskId,
-    /// How often the task was reopened before, so that saying it twice has one effect.
+    /// The number of times the task was reopened before, which makes the request idempotent.
     pub times: u32,
-    /// What is wrong with it; its next worker is told.
+    /// The objection, which is shown to the task's next worker.
     pub because: String,
 }
 
-/// What a person asks of a job, whether or not a lead works on it.
+/// A request to a job, which may or may not have a running lead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobRequest {
-    /// Take an answer in.
+    /// Apply a person's answer to a question.
     Answer(PersonAnswer),
-    /// Raise limits; a dimension without one keeps its own.
+    /// Raise the budget. Dimensions that are not set are unchanged.
     TopUp(Limits),
-    /// Answer a request for approval, or resolve an effect in doubt.
+    /// Answer an approval request, or resolve a write in doubt.
     Call(CallAnswer),
-    /// The outcomes of calls that a child job has passed to its parent.
+    /// Deliver the outcomes of the calls that a child job relayed to its parent.
     Relayed(Vec<RelayedAnswer>),
-    /// Has a child job finish its model calls and pause.
+    /// Make a child job finish its model calls and pause.
     PauseWithParent,
-    /// Start no more writes, and cancel the job if one that is in flight ends.
+    /// Start no more writes, and cancel the job when a write in flight ends.
     Interrupt,
     /// Undo the writes of a job that has ended.
     Compensate {
-        /// The caller.
+        /// The caller who requested it.
         by: String,
     },
-    /// Retries the failed rows of a table with another model.
+    /// Retry a table's failed rows with another model.
     RetryRows {
-        /// The model.
         model: ModelName,
         /// The number of earlier retries, so that a restarted lead does not retry again.
         retries: u32,
@@ -89,232 +87,199 @@ pub enum JobRequest {
 pub struct RunStart {
     /// The node that this lead runs on.
     pub node_id: NodeId,
-    /// The fence that the store granted.
+    /// The epoch that the store granted.
     pub epoch: u64,
-    /// The spec of a new job; `None` where the journal has it.
+    /// The spec of a new job, or `None` if it is already journaled.
     pub spec: Option<Arc<JobSpec>>,
-    /// The body of the bundle that the spec names.
+    /// The blobs of the bundle that the spec refers to.
     pub bundle: Vec<Blob>,
-    /// Limits that were raised for this run.
+    /// Raised limits for this run.
     pub topup: Option<Limits>,
-    /// Work that a person calls wrong.
+    /// Work that a person has rejected.
     pub invalid: Option<Invalidation>,
-    /// The answer to a question, or the request for compensation, that this run starts with.
+    /// A request to apply at the start of this run: an answer, a retry of rows, or a compensation.
     pub request: Option<JobRequest>,
 }
 
-/// What happens to the lead.
+/// An input to the lead's state machine.
 #[derive(Debug, Clone)]
 pub enum LeadInput {
-    /// The lease is granted and the journal is folded: begin, or go on.
+    /// The lease is granted and the journal is folded, so the job can start or resume.
     Begin(RunStart),
-    /// The append with this frame number is durable.
-    Appended {
-        /// The frame.
-        seq: u64,
-    },
-    /// The inputs are listed.
-    Listed {
-        /// What there is to read, as items to map over, with the listing's body.
-        listed: Result<Listed, AgentFailure>,
-    },
-    /// Extracted texts were loaded.
+    /// The frame `seq` is durable.
+    Appended { seq: u64 },
+    /// The result of [`LeadStep::ListInputs`].
+    Listed { listed: Result<Listed, AgentFailure> },
+    /// The result of [`LeadStep::LoadTexts`].
     TextsLoaded {
         /// The texts of the documents that have not changed since they were listed.
         texts: Result<Vec<LoadedText>, AgentFailure>,
     },
-    /// Outputs of other nodes were looked into.
+    /// The result of [`LeadStep::Read`].
     Read {
-        /// What was asked.
+        /// The query that was evaluated.
         reading: Box<Reading>,
-        /// What was found.
         found: Result<Found, AgentFailure>,
     },
-    /// The template or the spec gave a plan, or it needs a model.
+    /// The result of [`LeadStep::MakePlan`].
     Templated {
-        /// The plan and its author; `None` where a model must write it.
+        /// The plan and its author, or `None` if a model must write the plan.
         plan: Option<(Plan, String)>,
-        /// What validation has against it.
+        /// The plan's validation errors.
         reasons: Vec<String>,
     },
-    /// Earlier work was looked up.
+    /// The result of [`LeadStep::LookUp`].
     MemoLookedUp {
-        /// The task.
         task_id: TaskId,
-        /// Under which key this task's work is kept.
+        /// The key under which this task's result will be stored.
         key: Option<Digest>,
         /// The earlier work, if any.
         memo: Option<Memo>,
     },
-    /// The knowledge was asked what an agent is to be shown.
+    /// The result of [`LeadStep::Recall`].
     Recalled {
-        /// The agent.
         key: AgentKey,
-        /// What it is shown; `None` where the knowledge is away or slow.
+        /// The signals to show, or `None` if the knowledge actor is unavailable or too slow.
         receipt: Option<Box<Receipt>>,
     },
-    /// The knowledge was asked to hold for the job what is known now.
+    /// The result of [`LeadStep::TakeCut`].
     CutTaken {
-        /// What it holds; `None` where it is away or slow.
+        /// The pinned snapshot, or `None` if the knowledge actor is unavailable or too slow.
         cut: Option<Cut>,
     },
-    /// The knowledge does not hold any more what was known when the job began.
+    /// A recall failed because the knowledge actor no longer has the job's snapshot.
     CutLost {
-        /// The agent that waits to hear what it is shown.
+        /// The agent that is waiting for the recall.
         key: AgentKey,
     },
-    /// The knowledge was told how the run behind a receipt ended.
+    /// The result of [`LeadStep::ReportRun`].
     Concluded {
-        /// The receipt.
         receipt_id: ReceiptId,
-        /// Whether it has acknowledged; if not, it is not told again in this run.
+        /// Whether the knowledge actor acknowledged the report. If not, it is not resent in this run.
         kept: bool,
     },
-    /// An agent reports.
+    /// A report from an agent.
     Report(AgentReport),
-    /// A child job's journal has grown.
+    /// A report derived from new frames in a child job's journal.
     Child(Box<ChildReport>),
-    /// A proposal of a model was validated.
+    /// The result of [`LeadStep::ValidatePlan`].
     Validated {
-        /// The plan and its author.
         plan: Plan,
-        /// Who wrote it.
         author: String,
-        /// What validation has against it.
+        /// The plan's validation errors.
         reasons: Vec<String>,
     },
-    /// An agent died without a last word.
+    /// An agent ended without a final report.
     Crashed {
-        /// Who.
         agent: AgentKey,
-        /// What was seen.
+        /// A description of the crash.
         detail: String,
     },
-    /// The wait before a task's next attempt is over, or the time for an answer.
-    BackoffOver {
-        /// The task.
-        task_id: TaskId,
-    },
-    /// The time of [`LeadStep::ArmExpiry`] is over.
+    /// A task's timer fired: its retry backoff, cancellation grace period or time for an answer has elapsed.
+    BackoffOver { task_id: TaskId },
+    /// The timer of [`LeadStep::ArmExpiry`] fired.
     ExpiryDue,
-    /// The wall time that the budget allows is over.
+    /// The wall time budget is used up.
     WallOver,
-    /// Events that were waiting for the next frame have waited long enough.
+    /// Buffered events have waited long enough for the next frame, and must be written now.
     Flush,
-    /// A person asks something of the job. [`LeadStep::Reply`] follows, in the order of the requests; none comes from a
-    /// lead that is about to end.
+    /// A request to the job. Each gets a [`LeadStep::Reply`] in request order, unless the lead is about to end.
     Request(JobRequest),
     /// The job was cancelled.
     Cancel,
-    /// The node is about to stop: calls that are under way may end, no new one begins, and the job can be resumed.
+    /// The node is about to stop. Calls in flight may finish, no new ones start, and the job can be resumed.
     Drain,
-    /// The node stops; the job can be resumed.
+    /// The node is stopping now. The job can be resumed.
     Interrupt,
-    /// The blackboard has ended; whatever was posted to it and not told to the lead is gone.
+    /// The blackboard has ended. Any post that was not reported to the lead is lost.
     BlackboardEnded,
     /// Every agent has ended after [`LeadStep::StopAgents`].
     AgentsStopped,
-    /// The patch of the workspace was made.
+    /// The result of [`LeadStep::MakePatch`].
     PatchMade {
-        /// Number of merges that it includes.
+        /// The number of merges that the patch includes.
         merges: u32,
-        /// The patch.
         patch: Result<Blob, AgentFailure>,
     },
-    /// What there is was put together.
+    /// The result of [`LeadStep::Compose`].
     PartialReady {
-        /// The body of the partial result, if there is anything.
+        /// The partial result, if there was anything to compose.
         body: Option<Blob>,
     },
 }
 
-/// What the shell must do.
+/// An action for the shell to perform.
 #[derive(Debug, Clone)]
 pub enum LeadStep {
-    /// Append one frame.
+    /// Append one frame to the journal.
     Append {
-        /// Its number.
         seq: u64,
-        /// Its events.
         events: Vec<JobEvent>,
-        /// The bodies that they name.
+        /// The blobs that the events refer to.
         blobs: Vec<Blob>,
     },
     /// List the inputs.
     ListInputs,
     /// Load these extracted texts.
     LoadTexts(Vec<ListedText>),
-    /// Look into outputs of other nodes.
+    /// Evaluate a plan node's query on the outputs of other nodes.
     Read(Box<Reading>),
-    /// Make a plan from templates or spec, and validate it.
+    /// Build a plan from the bundle's templates or the spec, and validate it.
     MakePlan(Box<PlanRequest>),
     /// Validate a plan that a model wrote.
     ValidatePlan(Box<PlanProposal>),
-    /// Look for earlier work of the same kind.
+    /// Look up an earlier result for the same work.
     LookUp(Box<Lookup>),
-    /// Have the knowledge hold for the job what is known now; what it holds already stays.
+    /// Pin a snapshot of the current knowledge for the job, unless one is already pinned.
     TakeCut {
-        /// What the journal says that it held.
+        /// The snapshot recorded in the journal, if any.
         known: Option<Cut>,
     },
-    /// Ask the knowledge what an agent is to be shown.
+    /// Recall the signals to show to an agent.
     Recall {
-        /// The agent.
         key: AgentKey,
-        /// The question.
         request: Box<RecallRequest>,
-        /// The task's document, whose start is put before the question's text.
+        /// The task's document, whose first part is prepended to the request's text.
         document: Option<DocumentSlice>,
     },
-    /// Tell the knowledge how the run behind a receipt ended.
+    /// Report a run's outcome to the knowledge actor.
     ReportRun(Box<RunReport>),
-    /// Start a blackboard, the first one or the one after one that has ended.
+    /// Start the job's blackboard, or replace one that has ended.
     OpenBlackboard {
-        /// What it shows from the start; the versions of one artifact in their order.
+        /// The initial versions. Each artifact's versions are in order.
         versions: Vec<Arc<ArtifactVersion>>,
     },
-    /// Have the blackboard show a version: it is durable.
+    /// Publish a version on the blackboard, now that it is durable.
     ShowVersion(Arc<ArtifactVersion>),
     /// Start an agent.
     StartAgent(Box<AgentPlan>),
-    /// Keep a child job in this state, and report on it until its run ends.
+    /// Drive a child job to the ordered state, and report on it until its run ends.
     Child(Arc<ChildOrder>),
-    /// Tell an agent something.
+    /// Send a command to an agent.
     Tell(AgentKey, AgentCommand),
-    /// Tell me when the wall time that is left is over.
-    ArmWall {
-        /// How long that is.
-        left_ms: u64,
-    },
-    /// Tell me when this long is over.
-    ArmBackoff {
-        /// The task.
-        task_id: TaskId,
-        /// How long.
-        wait_ms: u64,
-    },
-    /// Tell me when the next request for approval or waiting call expires.
-    ArmExpiry {
-        /// How long that is from now.
-        wait_ms: u64,
-    },
-    /// Answer the oldest request: what it asked for is durable, or this is why it cannot be done.
+    /// Send [`LeadInput::WallOver`] after `left_ms`.
+    ArmWall { left_ms: u64 },
+    /// Send [`LeadInput::BackoffOver`] after `wait_ms`.
+    ArmBackoff { task_id: TaskId, wait_ms: u64 },
+    /// Send [`LeadInput::ExpiryDue`] after `wait_ms`, when the next approval request or waiting call expires.
+    ArmExpiry { wait_ms: u64 },
+    /// Reply to the oldest request: either its effects are durable, or it failed with this error.
     Reply(Result<(), UserError>),
-    /// Have an agent end that still waits for its turn. One that has begun goes on.
+    /// Stop an agent if it is still waiting for a slot. An agent that has started is unaffected.
     StopWaiting(AgentKey),
     /// Stop the agent of a cancelled task.
     StopAgent(AgentKey),
     /// Stop every agent and report when they are gone.
     StopAgents,
-    /// Make the patch of the workspace.
+    /// Build the workspace patch.
     MakePatch {
-        /// Number of merges so far.
+        /// The number of merges so far.
         merges: u32,
-        /// The copies of paused tasks, or of one that has failed the job, so that their work is not lost.
+        /// The workspace copies of paused tasks, or of the task that failed the job, so that their work is not lost.
         unfinished: Vec<TaskCopy>,
     },
-    /// Put together what there is.
+    /// Compose a partial result from the finished work.
     Compose(Box<PartialResult>),
-    /// The job has ended or paused: nothing follows.
+    /// The job has ended or paused. This is the last action.
     End,
 }

@@ -1,4 +1,4 @@
-//! Expanding the nodes of the plan into tasks once their dependencies have ended.
+//! Launches plan nodes, expanding them into tasks once their dependencies have ended.
 
 use std::sync::Arc;
 
@@ -16,25 +16,26 @@ use super::rounds::{is_repeated, is_within};
 use super::standing::NodePhase;
 use super::{Bugs, Lead, changes};
 
-/// The list that was found for a map in an output, or why there is none; nothing where its list is no output.
+/// The list read from another node's output for a `map` node, or the reason why there is none. `None` if the node's
+/// list does not come from an output.
 type FoundList = Option<Result<Vec<Arc<Item>>, String>>;
 
-/// Whether a node begins.
+/// The decision on whether a plan node starts.
 enum Decided {
-    /// It does, with this list.
+    /// Start the node, with this list.
     Begins(FoundList),
-    /// It asks a person this.
+    /// Ask a person this question.
     Asks(Box<Wording>),
-    /// It does not, for this reason.
+    /// Skip the node, for this reason.
     Skipped(String),
-    /// What it stands for must be worked on once more, for this reason.
+    /// Run another round of the subplan, for this reason.
     Again(String),
-    /// Outputs are looked into first.
+    /// The node's input query must be evaluated first.
     Later,
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Begins every node whose dependencies have ended; repeats while that ends further nodes.
+    /// Launches every node whose dependencies have ended, repeating until no more can be launched.
     pub(super) fn advance_nodes(&mut self) {
         if self.state != LeadState::Working || self.record.job.compensation.is_some() || self.awaits_rows() {
             return;
@@ -54,14 +55,14 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Begins one node if it can; answers whether it did.
+    /// Launches one node if possible, and returns whether it did.
     fn launch(&mut self, index: usize) -> bool {
         if self.is_steered(index) {
             return self.launch_shaped(index);
         }
         let deps = self.standing().dep_indexes(index);
-        // A resumed lead learns anew which nodes are broken, and only by launching them: the node that comes first in the
-        // list must not build on one that comes later.
+        // A resumed lead rediscovers failed nodes only by launching them, so a node must wait for all its dependencies,
+        // even those later in the list.
         if !deps.iter().all(|dep| self.standing().stands(*dep)) {
             return false;
         }
@@ -69,7 +70,8 @@ impl<B: Bugs> Lead<B> {
             self.nodes.insert(index, NodePhase::Launched);
             return true;
         }
-        // What an earlier lead left open is begun anew first: its recorded answers are about other ground.
+        // Work that an earlier lead left open must be reopened first, because its recorded responses are for different
+        // inputs.
         if self.standing().is_outdated(index) && !self.record.job.nodes[index].stale {
             return false;
         }
@@ -106,7 +108,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Makes the next move of a node with `width` or `debate`. Its condition is looked at before the first.
+    /// Advances a node with `width` or `debate`. Its condition is evaluated before the first member starts.
     fn launch_shaped(&mut self, index: usize) -> bool {
         let Some(node) = self.standing().plan_node(index).cloned() else {
             return false;
@@ -121,10 +123,10 @@ impl<B: Bugs> Lead<B> {
         self.steer(index, &node)
     }
 
-    /// Whether a node begins, now that everything that it builds on has ended.
+    /// Decides whether a node starts, now that all its dependencies have ended.
     fn is_decided(&mut self, index: usize, node: &PlanNode) -> Decided {
         let deps = self.standing().dep_indexes(index);
-        // A subplan is skipped with its result, whatever it was given.
+        // A subplan is skipped if its last node was, regardless of its other dependencies.
         let first = deps.len().saturating_sub(1) * usize::from(node.kind == NodeKind::Subplan);
         let is_order = |dep: &usize| {
             self.standing()
@@ -188,7 +190,7 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// Begins a map with the list that was found for it, or else with the one that it says itself.
+    /// Launches a `map` node with the list that was read for it, or else with the items from its own source.
     fn launch_map(&mut self, index: usize, node: &PlanNode, found: FoundList) -> bool {
         let state = &self.record.job.nodes[index];
         if let Some(Err(detail)) = found {
@@ -219,8 +221,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Lets go of the listing once every list that needs it is written down: a hundred thousand items are in the
-    /// tasks already.
+    /// Drops the listing once every node that needs it has been launched. Its items, possibly 100,000 of them, are in
+    /// the tasks by then.
     fn forget_listing(&mut self) {
         let Some(plan) = &self.record.job.plan else { return };
         let needs_listing = |node: &PlanNode| {
@@ -243,7 +245,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// What was found for a node; asks for it where the lead has not yet.
+    /// Returns the result of a node's input query. If there is none yet, requests it unless it is already in flight.
     pub(super) fn found_for(&mut self, reading: Reading) -> Option<Found> {
         let node = reading.node;
         match self.inputs.queries.get(&node) {
@@ -282,7 +284,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Has a subplan worked on once more whose result is not good; fails it where there were rounds enough.
+    /// Starts another round of a subplan whose result did not pass, or fails the subplan if no rounds are left.
     fn repeat(&mut self, index: usize, node: &PlanNode, detail: &str) -> bool {
         if !self.rounds().begins_round(index, node, Some(detail)) {
             self.nodes.insert(index, NodePhase::Launched);
@@ -297,7 +299,7 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// Whether a subplan is worked on until its result is good, and no agent works on it now.
+    /// Whether a node is a repeating subplan in which no agent is currently running.
     pub(super) fn may_restart(&self, index: usize) -> bool {
         let (Some(plan), Some(node)) = (&self.record.job.plan, self.standing().plan_node(index)) else {
             return false;

@@ -1,4 +1,4 @@
-//! Gives a fork the objections that people made to its parent's work, so that it is not served the work that they rejected.
+//! Passes people's objections to a parent's work on to its fork, so that the fork is not served the rejected work.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use anthill_contracts::job::artifact::{Review, Violation};
 use anthill_contracts::job::plan::Item;
 use anthill_contracts::job::state::JobState;
 
-/// Identifies a task by its work. An item may have another position in a fork, and so another id.
+/// Identifies a task by its node and item. The task ID is not enough, because an item may have a different position in
+/// a fork.
 #[derive(Debug, PartialEq)]
 struct Subject {
     node: String,
@@ -26,17 +27,17 @@ impl Subject {
     }
 }
 
-/// The objections to one task of the parent.
+/// The objections to one of the parent's tasks.
 #[derive(Debug)]
 pub(super) struct Objections {
     subject: Subject,
-    /// The task's id in the fork, if other tasks have the same subject.
+    /// The task's ID in the fork, if other tasks have the same node and item.
     only_for: Option<TaskId>,
     violations: Vec<Violation>,
 }
 
 impl Objections {
-    /// Returns those of a task, if it has any. `own` is its id in the fork.
+    /// Returns the objections to a parent's task, if it has any. `own` is the task's ID in the fork.
     pub(super) fn of(parent: &JobState, task_id: TaskId, own: TaskId) -> Option<Self> {
         let violations: Vec<_> = parent.tasks.get(&task_id)?.objections().cloned().collect();
         if violations.is_empty() {
@@ -54,7 +55,7 @@ impl Objections {
         })
     }
 
-    /// Returns the review that gives a fork's task its objections, unless it has them.
+    /// Returns a review that carries the inherited objections to a fork's task, unless the task already has it.
     pub(super) fn review(all: &[Self], job: &JobState, task_id: TaskId) -> Option<Review> {
         let artifact_id = Review::inherited_id(task_id);
         if job

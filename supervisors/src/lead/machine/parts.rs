@@ -1,4 +1,5 @@
-//! Finding the nodes that the lead has added to a plan: the members of a shaped node, and subtasks.
+//! Queries on the nodes that the lead adds to a plan: subtasks, and the members of an ensemble (a node with `width` or
+//! `debate`).
 
 use anthill_actors::worker::{Peers, Statement, standing_of};
 use anthill_bundle::roles::Roles;
@@ -8,10 +9,10 @@ use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::state::{JobState, LedgerEntry, TaskState};
 
-/// The author of changes to a plan that add or cancel parts.
+/// The author recorded on plan patches that add or cancel such nodes.
 pub(super) const PARTS_AUTHOR: &str = "lead";
 
-/// Returns the positions of the nodes that pass a test, including dropped ones.
+/// Returns the indexes of the nodes that match a predicate, including dropped ones.
 pub(super) fn nodes_where(job: &JobState, fits: impl Fn(&PlanNode) -> bool) -> Vec<usize> {
     let nodes = job.plan.iter().flat_map(|plan| plan.nodes.iter().enumerate());
     nodes
@@ -20,16 +21,16 @@ pub(super) fn nodes_where(job: &JobState, fits: impl Fn(&PlanNode) -> bool) -> V
         .collect()
 }
 
-/// Returns the members of a shaped node that were not cancelled.
+/// Returns the members of an ensemble node that were not cancelled.
 pub(super) fn members(job: &JobState, owner: &str) -> Vec<usize> {
     let mut members = nodes_where(job, |node| node.is_member_of(owner));
     members.retain(|index| !job.nodes[*index].is_dropped());
     members
 }
 
-/// Returns these nodes with all subtasks below them.
+/// Returns the given nodes and all subtasks below them.
 pub(super) fn with_subtasks(job: &JobState, mut nodes: Vec<usize>) -> Vec<usize> {
-    // A subtask comes after its parent.
+    // One pass is enough, because a subtask comes after its parent.
     for (index, node) in job.plan.iter().flat_map(|plan| plan.nodes.iter().enumerate()) {
         let parent = node.parent().and_then(|parent| job.node_of(parent));
         if parent.is_some_and(|(parent, _)| nodes.contains(&parent)) && !nodes.contains(&index) {
@@ -39,7 +40,7 @@ pub(super) fn with_subtasks(job: &JobState, mut nodes: Vec<usize>) -> Vec<usize>
     nodes
 }
 
-/// Returns the tasks of these nodes.
+/// Returns the tasks of the given nodes.
 pub(super) fn tasks_of(job: &JobState, nodes: &[usize]) -> Vec<TaskId> {
     nodes
         .iter()
@@ -48,12 +49,12 @@ pub(super) fn tasks_of(job: &JobState, nodes: &[usize]) -> Vec<TaskId> {
         .collect()
 }
 
-/// Returns a task, the task that has delegated it, and so on.
+/// Returns a task followed by the chain of tasks that delegated it.
 pub(super) fn lineage(job: &JobState, task_id: TaskId) -> impl Iterator<Item = TaskId> {
     std::iter::successors(Some(task_id), |task_id| job.node_of(*task_id)?.1.parent())
 }
 
-/// Returns the task that a subtask ultimately works for; any other task itself.
+/// Returns the task at the top of a subtask's delegation chain, or the task itself if it is not a subtask.
 pub(super) fn root_of(job: &JobState, task_id: TaskId) -> TaskId {
     lineage(job, task_id).last().unwrap_or(task_id)
 }
@@ -68,7 +69,7 @@ pub(super) fn calls_below(job: &JobState, task_id: TaskId) -> impl Iterator<Item
     tasks.flat_map(|task_id| job.calls.of_task(task_id))
 }
 
-/// Returns the task whose agent has made a task's output: for a shaped node, the selected member.
+/// Returns the task whose agent produced a task's output. For an ensemble node, that is the selected member.
 pub(super) fn maker_of(job: &JobState, task_id: TaskId) -> TaskId {
     let shaped = job.node_of(task_id).filter(|(_, node)| node.is_shaped());
     let members = shaped.map(|(_, node)| tasks_of(job, &members(job, &node.id)));
@@ -76,7 +77,7 @@ pub(super) fn maker_of(job: &JobState, task_id: TaskId) -> TaskId {
     members.into_iter().flatten().find(has_made).unwrap_or(task_id)
 }
 
-/// Returns the subplans, shaped nodes and subtasks under whose supervisors a task's agents run, the outermost first.
+/// Returns the subplans, ensemble nodes and subtasks under whose supervisors a task's agents run, outermost first.
 pub(super) fn branches(job: &JobState, task_id: TaskId) -> Vec<String> {
     let Some((plan, (_, node))) = job.plan.as_ref().zip(job.node_of(task_id)) else {
         return Vec::new();
@@ -92,7 +93,7 @@ pub(super) fn branches(job: &JobState, task_id: TaskId) -> Vec<String> {
     names
 }
 
-/// Returns the model of an attempt that is not routed.
+/// Returns the model that an attempt is pinned to, which bypasses routing.
 pub(super) fn pinned_model(node: &PlanNode) -> Option<&ModelName> {
     match node.part.as_deref()? {
         Part::Attempt { model, .. } => model.as_ref(),
@@ -100,14 +101,14 @@ pub(super) fn pinned_model(node: &PlanNode) -> Option<&ModelName> {
     }
 }
 
-/// Returns the shaped node of which this one is a member, with its task.
+/// Returns the ensemble node that `node` is a member of, with its task.
 pub(super) fn owner_of<'a>(job: &'a JobState, node: &PlanNode) -> Option<(&'a PlanNode, &'a TaskState)> {
     let owner = node.within.as_ref().filter(|owner| node.is_member_of(owner))?;
     let task_id = *job.nodes[job.node_index(owner)?].tasks.first()?;
     Some((job.node_of(task_id)?.1, job.tasks.get(&task_id)?))
 }
 
-/// Returns what a member reads of its peers.
+/// Returns the peer statements that an ensemble member is shown.
 pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> Peers {
     let Some(((owner, _), plan)) = owner_of(job, node).zip(job.plan.as_ref()) else {
         return Peers::default();

@@ -1,50 +1,50 @@
-//! What each task waits for, or who works on it: one phase at a time.
+//! The in-memory phase of each task: what it is waiting for, or which agent is running it.
 //!
-//! The journal says how far a task has come; a phase says what this lead is about with it, and dies with the lead.
+//! The journal records a task's progress. A phase records what this lead is currently doing with the task, and is lost
+//! with the lead.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use anthill_actors::agent::AgentKey;
 use anthill_contracts::id::TaskId;
 
-/// What this lead is about with a task.
+/// The lead's current activity for a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TaskPhase {
-    /// It waits for a free worker.
+    /// Waiting for a free worker slot.
     Queued,
-    /// Earlier work of the same kind is looked for.
+    /// Looking up an earlier result for the same work.
     LookingUp,
-    /// The knowledge is asked what its next agent is to be shown.
+    /// Recalling signals for the task's next agent.
     Recalling(AgentKey),
-    /// An agent works on it.
+    /// Being run by this agent.
     Working(AgentKey),
-    /// It waits for the time of its next attempt.
+    /// Waiting for the backoff before the next attempt.
     BackingOff,
 }
 
 impl TaskPhase {
-    /// Whether it takes one of the job's workers.
+    /// Whether the phase occupies one of the job's worker slots.
     const fn is_busy(self) -> bool {
         matches!(self, Self::LookingUp | Self::Recalling(_) | Self::Working(_))
     }
 }
 
-/// The phases of all tasks that are under way. A task without one has not begun, or has ended.
+/// The phases of all active tasks. A task without one has not started, is parked, or has ended.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Phases {
     of: BTreeMap<TaskId, TaskPhase>,
-    /// Queued tasks in their order; one that is in another phase by now is passed over.
+    /// Queued tasks in order. Entries whose task has since changed phase are skipped.
     queue: VecDeque<TaskId>,
     busy: usize,
 }
 
 impl Phases {
-    /// Whether no task is in any phase.
     pub(super) fn is_empty(&self) -> bool {
         self.of.is_empty()
     }
 
-    /// Tasks that take a worker, or will in a moment.
+    /// Returns the number of tasks that occupy a worker slot.
     pub(super) const fn busy(&self) -> usize {
         self.busy
     }
@@ -53,7 +53,7 @@ impl Phases {
         self.of.get(&task_id).copied()
     }
 
-    /// Puts a task into a phase, whatever phase it was in.
+    /// Sets a task's phase, replacing any previous one.
     pub(super) fn enter(&mut self, task_id: TaskId, phase: TaskPhase) {
         if phase == TaskPhase::Queued {
             self.queue.push_back(task_id);
@@ -63,7 +63,7 @@ impl Phases {
         self.busy -= usize::from(before.is_some_and(TaskPhase::is_busy));
     }
 
-    /// Ends a phase; false where the task is in another one, or in none.
+    /// Clears a task's phase if it is `phase`, and returns whether it was.
     pub(super) fn leave(&mut self, task_id: TaskId, phase: TaskPhase) -> bool {
         let is_so = self.of.get(&task_id) == Some(&phase);
         if is_so {
@@ -73,7 +73,7 @@ impl Phases {
         is_so
     }
 
-    /// Takes the next task out of the queue.
+    /// Pops the next queued task.
     pub(super) fn next_queued(&mut self) -> Option<TaskId> {
         loop {
             let task_id = self.queue.pop_front()?;
@@ -83,17 +83,17 @@ impl Phases {
         }
     }
 
-    /// Whether this agent works.
+    /// Whether this agent is the one running its task.
     pub(super) fn works(&self, key: AgentKey) -> bool {
         self.of(key.task_id) == Some(TaskPhase::Working(key))
     }
 
-    /// Lets an agent go; false where it does not work.
+    /// Removes a running agent. Returns `false` if it was not running.
     pub(super) fn let_go(&mut self, key: AgentKey) -> bool {
         self.leave(key.task_id, TaskPhase::Working(key))
     }
 
-    /// The agents that work.
+    /// Returns the running agents.
     pub(super) fn agents(&self) -> impl Iterator<Item = AgentKey> {
         self.of.values().filter_map(|phase| match phase {
             TaskPhase::Working(key) => Some(*key),
@@ -101,7 +101,7 @@ impl Phases {
         })
     }
 
-    /// The agents that wait to hear what they are shown.
+    /// Returns the agents that are waiting for a recall.
     pub(super) fn recalling(&self) -> impl Iterator<Item = AgentKey> {
         self.of.values().filter_map(|phase| match phase {
             TaskPhase::Recalling(key) => Some(*key),
@@ -109,7 +109,7 @@ impl Phases {
         })
     }
 
-    /// Keeps the phases that fit, and ends the others.
+    /// Retains only the phases that match the predicate.
     pub(super) fn retain(&mut self, fits: impl Fn(TaskPhase) -> bool) {
         self.of.retain(|_, phase| fits(*phase));
         self.busy = self.of.values().filter(|phase| phase.is_busy()).count();

@@ -1,4 +1,4 @@
-//! Plans to make and plans to check, with all that either needs.
+//! Self-contained requests to build and validate plans.
 
 use std::sync::Arc;
 
@@ -9,36 +9,30 @@ use anthill_contracts::job::spec::JobSpec;
 
 use super::LeadInput;
 
-/// A plan that needs no model to be written.
+/// A request to build a plan without a model.
 #[derive(Debug, Clone)]
 pub struct PlanRequest {
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// How many documents the job may read.
+    /// The number of input documents.
     pub documents: usize,
-    /// The plan of the bundle that was learned to suit jobs like this.
+    /// The name of the bundle's plan that was learned to suit similar jobs.
     pub learned: Option<String>,
-    /// Who can work on it.
     pub roles: Arc<Roles>,
 }
 
-/// A plan that a model wrote.
+/// A request to validate a plan that a model wrote.
 #[derive(Debug, Clone)]
 pub struct PlanProposal {
-    /// The plan.
     pub plan: Plan,
-    /// Who wrote it.
     pub author: String,
-    /// What was asked for.
     pub spec: Arc<JobSpec>,
-    /// How many documents the job may read.
+    /// The number of input documents.
     pub documents: usize,
-    /// Who can work on it.
     pub roles: Arc<Roles>,
 }
 
 impl PlanRequest {
-    /// Makes the plan and validates it. Pure, and no matter of microseconds where a plan lists 100 000 items.
+    /// Builds and validates the plan. This is pure, but can be slow for a plan that lists 100,000 items.
     pub fn answer(&self) -> LeadInput {
         let plan = planner::plan_of(&self.spec, &self.roles, self.documents, self.learned.as_deref());
 
@@ -54,7 +48,7 @@ impl PlanRequest {
 }
 
 impl PlanProposal {
-    /// Validates the plan.
+    /// Validates and expands the plan.
     pub fn answer(self) -> LeadInput {
         let flaws = planner::validate(&self.plan, &self.spec, &self.roles, self.documents);
         LeadInput::Validated {

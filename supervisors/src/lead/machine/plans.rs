@@ -1,7 +1,7 @@
-//! Making, validating, adopting and repairing the plan.
+//! Building, validating, adopting and repairing the plan.
 //!
-//! After a failure the planner may propose a whole new plan, which is validated like the first one. Nodes that it repeats
-//! unchanged keep their results, and the journal records only the difference.
+//! After a failure, the planner may propose a complete new plan, which is validated like the first. Unchanged nodes
+//! retain their results, and the journal records only the difference.
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_contracts::id::TaskId;
@@ -14,18 +14,16 @@ use super::ending::LeadState;
 use super::record::Held;
 use super::{Bugs, Lead};
 
-/// How often a planner may change a plan that has failed.
+/// Maximum number of times that a planner may repair a failed plan.
 pub(super) const PATCHES_MAX: u32 = 2;
 
-/// Whether a planner is about to change the plan.
+/// The state of a planner's repair of a failed plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Repair {
-    /// None is.
     #[default]
     None,
-    /// One is.
     UnderWay,
-    /// It has found no other way; the job ends as it stands.
+    /// The planner found no valid alternative, so the job ends with its original failure.
     GivenUp,
 }
 
@@ -58,7 +56,7 @@ impl<B: Bugs> Lead<B> {
         self.advance_nodes();
     }
 
-    /// Makes a plan, with what was learned of plans where the spec leaves one to choose.
+    /// Requests a plan. If the spec leaves the shape open, this first recalls what was learned about plans.
     pub(super) fn make_plan(&mut self) {
         let key = AgentKey {
             task_id: TaskId::planning(self.record.job.job_id),
@@ -96,7 +94,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Has the planner change its plan, now that this has come to nothing; false where the job ends as it stands.
+    /// Starts a repair of a failed plan if possible. Returns whether one is in progress. If not, the job ends with its
+    /// current result.
     pub(super) fn repairs_plan(&mut self) -> bool {
         let by_model = self
             .record
@@ -124,7 +123,7 @@ impl<B: Bugs> Lead<B> {
             .as_ref()
             .is_some_and(|spec| !spec.inputs.is_empty());
         if reads && self.inputs.document_count.is_none() {
-            // A lead that has resumed the job has not looked yet, and the planner must know what there is.
+            // A resumed lead has not listed the inputs yet, and the planner needs their number.
             self.ask_for_listing();
             return true;
         }
@@ -143,7 +142,7 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// No plan has come of it: the job fails, unless there is a plan that failed before, whose reason counts.
+    /// Abandons planning, so that the job fails. If an earlier plan had failed, its failure is the one reported.
     pub(super) fn give_planning_up(&mut self, detail: String) {
         if self.record.job.plan.is_some() {
             self.planning.repair = Repair::GivenUp;
@@ -152,7 +151,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Takes over what a planner has written anew.
+    /// Applies a planner's repaired plan as a patch.
     fn patch(&mut self, wanted: &Plan, author: String) {
         if self.planning.repair != Repair::UnderWay {
             return;

@@ -1,10 +1,11 @@
-//! Questions that tasks ask people, and what people ask of a job while a lead works on it.
+//! Questions that `ask` tasks put to people, and their answers.
 //!
-//! No agent works on a question, and where questions are all that is left, no lead is needed. Which are open follows from
-//! the journal, so a later lead waits for the same answers. The time for an answer ends at a moment of wall time, which
-//! stands in the journal too: it spans restarts and times without a process, over which no monotonic clock runs. Setting
-//! the clock moves it; the way rejected was to count the time of runs alone, and then a job that waits without a lead
-//! would wait for ever.
+//! A question needs no agent, and a job that is only waiting for answers needs no lead. The open questions are derived
+//! from the journal, so a later lead waits for the same answers.
+//!
+//! An answer's deadline is a journaled wall clock time, because it must span restarts and periods without a process,
+//! which a monotonic clock cannot. Changing the system clock therefore moves it. Counting only the time of runs would
+//! not work, because a job that waits without a lead would never time out.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
@@ -22,22 +23,21 @@ use super::LeadStep;
 use super::coordination::next_deadline;
 use super::record::Record;
 
-/// What a person answers the question of a task.
+/// A person's answer to a task's question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersonAnswer {
-    /// The task.
     pub task_id: TaskId,
-    /// The answer.
     pub text: String,
-    /// The caller who gives it.
+    /// The caller who answered.
     pub by: String,
-    /// The attempt that had asked when the answer was given. Leads are told it until one has replied, and none must take it
-    /// for the answer to a later question.
+    /// The task attempt whose question is being answered. The answer is resent until a lead replies, and must not be
+    /// mistaken for the answer to a later question.
     pub asked_by: u32,
 }
 
 impl PersonAnswer {
-    /// Whether it is news to a job; else it was given before. Fails where the task waits for no such answer, and says why.
+    /// Whether the answer is new to the job, as opposed to a duplicate. Fails if the task is not waiting for such an
+    /// answer.
     pub fn is_new_to(&self, job: &JobState) -> Result<bool, UserError> {
         self.check(job)
             .map_err(|why| UserError::new(&codes::QUESTION_CLOSED, why))
@@ -72,13 +72,13 @@ impl PersonAnswer {
         Ok(true)
     }
 
-    /// What is recorded of it, with the body that this names.
+    /// Returns the events that record the answer, and the blob that they refer to.
     pub(crate) fn record(self) -> ([JobEvent; 2], Blob) {
         closing(self.task_id, self.text, Some(self.by))
     }
 }
 
-/// Begins a task that asks a person. What an earlier lead has asked is not asked again.
+/// Starts a task that asks a person. A question that an earlier lead asked is not repeated.
 pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode, wording: Option<Box<Wording>>) {
     let task = record.job.tasks.get(&task_id);
     if task.is_some_and(|task| !task.has_begun()) {
@@ -99,7 +99,8 @@ pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode, wording
     wait(record, task_id);
 }
 
-/// Has the lead woken when the time for an answer is over, as far as that is known: the clock may be set meanwhile.
+/// Arms a timer for the answer's deadline. The timer is only an estimate, because the system clock may change
+/// meanwhile.
 pub(super) fn wait(record: &mut Record, task_id: TaskId) {
     let until = open_question(&record.job, task_id).and_then(|question| question.until);
     let wait_ms = until.map_or(0, |until| until.0.saturating_sub(record.now.0));
@@ -108,7 +109,7 @@ pub(super) fn wait(record: &mut Record, task_id: TaskId) {
     }
 }
 
-/// Takes an answer in. True where its task has ended with it: the same answer once more changes nothing.
+/// Applies an answer. Returns `true` if it ended the task, and `false` for a duplicate.
 pub(super) fn on_answer(record: &mut Record, answer: PersonAnswer) -> Result<bool, UserError> {
     let is_new = answer.is_new_to(&record.job)?;
     if is_new {
@@ -125,7 +126,7 @@ fn close(record: &mut Record, task_id: TaskId, text: String, by: Option<String>)
     }
 }
 
-/// The end of a question with an answer, and of whom it is; the answer is what its task has made.
+/// Returns the events that close a question with an answer and its author. The answer becomes the task's output.
 fn closing(task_id: TaskId, text: String, by: Option<String>) -> ([JobEvent; 2], Blob) {
     let body = Blob::new(Value::from(text.as_str()).to_string().into_bytes());
     let succeeded = JobEvent::TaskSucceeded {
@@ -140,7 +141,8 @@ fn closing(task_id: TaskId, text: String, by: Option<String>) -> ([JobEvent; 2],
     )
 }
 
-/// Ends the questions whose time is over: with the answer that counts then, or else badly. False where there is none.
+/// Closes the overdue questions with their default answer, or fails their tasks if there is none. Returns whether any
+/// were overdue.
 pub(super) fn close_overdue(record: &mut Record) -> bool {
     let job = &record.job;
     let now = record.now;
@@ -162,7 +164,7 @@ pub(super) fn close_overdue(record: &mut Record) -> bool {
     !overdue.is_empty()
 }
 
-/// When a job goes on by itself that pauses for this reason.
+/// Returns when a job that pauses for `reason` resumes automatically.
 pub(super) fn goes_on_at(job: &JobState, reason: ReasonCode) -> Option<Timestamp> {
     let open = job.questions.open(&job.tasks);
     let times = open.filter_map(|(_, question)| question.until);
@@ -178,7 +180,7 @@ pub(super) fn goes_on_at(job: &JobState, reason: ReasonCode) -> Option<Timestamp
         .filter(|_| waits)
 }
 
-/// What a job asks people, in words; nothing where no question is open.
+/// Describes the job's open questions, or returns `None` if there are none.
 pub(super) fn in_words(job: &JobState) -> Option<String> {
     let mut open = job.questions.open(&job.tasks);
     let (task_id, asked) = open.next()?;

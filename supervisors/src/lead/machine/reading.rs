@@ -1,4 +1,5 @@
-//! What a node looks for in what others have made before it begins: its condition, and the list that it maps over.
+//! Queries that a plan node runs on other nodes' outputs before it starts, such as its condition and the list that it
+//! maps over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,44 +14,43 @@ pub use question::{QuestionDraft, Subject};
 
 mod question;
 
-/// Most bytes of all elements of a list: they are written down once more, one for each task.
+/// Maximum total size of a list's elements. Each is journaled again as a task's item.
 const LIST_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// How it is said that a condition does not hold.
+/// The prefix of the message for an unmet condition.
 pub(super) const UNMET: &str = "it requires that ";
 
-/// Outputs that a node must look into before it begins.
+/// A query on other nodes' outputs, which must be evaluated before a plan node can start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading {
-    /// The node's position in the plan.
+    /// The node's index in the plan.
     pub node: usize,
-    /// The condition, and what it is about.
+    /// The node's condition, with the output that it tests.
     pub condition: Option<(Output, Condition)>,
-    /// Where the list stands that the node maps over.
+    /// The location of the list that the node maps over.
     pub list: Option<(Output, ListPlace)>,
     /// The question that the node asks.
     pub question: Option<QuestionDraft>,
-    /// The answers that it selects from.
+    /// The member answers that the node selects from.
     pub answers: Option<Answers>,
 }
 
-/// The answers of a shaped node's members.
+/// The answers of an ensemble node's members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answers {
-    /// The answers.
     pub outputs: Vec<Output>,
-    /// The part of each that is compared.
+    /// The part of each answer that is compared.
     pub compare: Option<String>,
-    /// Whether the distinct ones are the node's result.
+    /// Whether the node's result is the list of distinct answers.
     pub keeps_all: bool,
 }
 
-/// The comparison of [`Answers`].
+/// The result of comparing [`Answers`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Compared {
-    /// For each answer: its key, and the number that it selects if it is a judge's.
+    /// Each answer's comparison key and, for a judge's answer, the number that it selects.
     pub answers: Vec<(Digest, Option<u32>)>,
-    /// The distinct answers as a JSON array, if they are kept.
+    /// The distinct answers as a JSON array, if they are the node's result.
     pub distinct: Option<Blob>,
 }
 
@@ -77,40 +77,40 @@ impl Answers {
     }
 }
 
-/// What a node has made.
+/// A reference to a plan node's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Output {
-    /// Its body.
+    /// The digest of the output's blob.
     pub body: Digest,
-    /// Whether it is text, and no JSON.
+    /// Whether the output is plain text rather than JSON.
     pub is_text: bool,
 }
 
-/// Where a list stands.
+/// The location of a list within a node's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListPlace {
-    /// The node that has made it.
+    /// The ID of the node that produced the list.
     pub of: String,
-    /// JSON pointer into its output.
+    /// A JSON pointer into that node's output.
     pub at: String,
 }
 
-/// What was found in the outputs.
+/// The result of a [`Reading`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
     /// The condition does not hold.
     Unmet(String),
-    /// Nothing hinders the node; a map has these items.
+    /// The node can start. A `map` node gets these items.
     Items(Vec<Arc<Item>>),
-    /// The node asks this.
+    /// The node's rendered question.
     Question(Box<Wording>),
-    /// There is no list where there should be one.
+    /// The expected list is missing or invalid.
     NoList(String),
-    /// The answers compare like this.
+    /// The comparison of the members' answers.
     Compared(Compared),
 }
 
-/// How far this lead has come with what a node looks for.
+/// The state of a node's input query in this lead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ReadingPhase {
     Asked(Reading),
@@ -129,7 +129,7 @@ impl Output {
 }
 
 impl Reading {
-    /// The bodies to read.
+    /// Returns the digests of the blobs that the query needs.
     pub fn bodies(&self) -> impl Iterator<Item = Digest> {
         let condition = self.condition.as_ref().map(|(output, _)| output.body);
         let list = self.list.as_ref().map(|(output, _)| output.body);
@@ -142,7 +142,7 @@ impl Reading {
         condition.into_iter().chain(list).chain(subjects).chain(answers)
     }
 
-    /// What these bodies say.
+    /// Evaluates the query on the loaded blobs.
     pub fn found(&self, bodies: &BTreeMap<Digest, Blob>) -> Found {
         if let Some(answers) = &self.answers {
             return Found::Compared(answers.compared(bodies));
@@ -198,10 +198,10 @@ impl std::fmt::Display for ListPlace {
     }
 }
 
-/// Most characters of a value that are shown.
+/// Maximum number of characters of a value to show in a message.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// What stands where a condition looks.
+/// Describes the value that a condition tested.
 fn in_words(found: Option<&Value>) -> String {
     match found {
         None => "and there is no such value".to_owned(),

@@ -1,4 +1,4 @@
-//! Taking the job's cut of the knowledge, recalling signals for agents, and reporting outcomes.
+//! Pinning the job's knowledge snapshot, recalling signals for agents, and reporting outcomes.
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_contracts::digest::Digest;
@@ -16,9 +16,9 @@ use super::record::{Held, ReceiptPhase};
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
-    /// Asks what an agent is shown, as of the job's beginning, once that is held.
+    /// Requests an agent's recall from the job's snapshot, pinning the snapshot first if necessary.
     fn recall_at_beginning(&mut self, key: AgentKey) {
-        // Rows learn from earlier rows, so the knowledge holds nothing still for them.
+        // Rows learn from earlier rows, so no snapshot is pinned for a table.
         if self.learning.snapshot_pin == Holding::Unasked && self.record.job.table().is_some() {
             self.learning.snapshot_pin = Holding::Held(Cut {
                 digest: Digest::of(&[]),
@@ -32,7 +32,7 @@ impl<B: Bugs> Lead<B> {
                 self.record.hold(LeadStep::TakeCut { known });
             }
             Holding::Asked => {}
-            // The knowledge keeps what it answers by the task's id, so what that task is must be on record before.
+            // The knowledge actor stores its response by task ID, so the task's definition must be durable first.
             Holding::Held(cut) if self.record.outbox.durable_seq >= self.record.outbox.tasks_seq => {
                 self.record.at_once(Held::Recall(key, cut));
             }
@@ -46,7 +46,7 @@ impl<B: Bugs> Lead<B> {
         }
         let waiting: Vec<AgentKey> = self.phases.recalling().collect();
         let Some(cut) = cut else {
-            // The next agent asks again; these begin without.
+            // These agents start without a recall. The next agent requests the snapshot again.
             self.learning.snapshot_pin = Holding::Unasked;
             for key in waiting {
                 self.on_recalled(key, None);
@@ -88,7 +88,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Asks for what others have learned; the agent begins with the answer.
+    /// Starts a recall for an agent, which is started once the result arrives.
     pub(super) fn recall(&mut self, key: AgentKey) {
         self.phases.enter(key.task_id, TaskPhase::Recalling(key));
         self.recall_at_beginning(key);
@@ -122,7 +122,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Agents that were about to be started are not, now that the job closes; but for critics of paid work.
+    /// Drops the pending recalls of a closing job, except for critics that will still review paid work.
     pub(super) fn forget_recalls(&mut self) {
         let reviews = self.reviews_while_closing();
         self.phases.retain(|phase| match phase {
@@ -131,7 +131,8 @@ impl<B: Bugs> Lead<B> {
         });
     }
 
-    /// Whether the knowledge has been told everything that the end of the job says. Asks to tell it when called first.
+    /// Returns whether no run reports are outstanding. The first call sends all remaining reports, some of which depend
+    /// on the job's result.
     pub(super) fn has_concluded(&mut self) -> bool {
         if !std::mem::replace(&mut self.learning.has_reported_end, true) {
             let open: Vec<(ReceiptId, TaskId)> = self

@@ -1,4 +1,5 @@
-//! The job's record: events become true here, and durable with the frame that carries them.
+//! The lead's write buffer for the journal. An event takes effect when it is emitted, and becomes durable with its
+//! frame.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,53 +26,54 @@ use super::inheritance::Inheritance;
 use super::{Cx, LeadStep};
 use crate::lead::budgeted_job::BudgetedJob;
 
-/// The fold of the journal, with what waits to be appended to it and what the knowledge is told of it.
+/// The job's current state, with the events and actions that are waiting for the next frame, and the state of its run
+/// reports.
 #[derive(Debug, Clone)]
 pub(super) struct Record {
     pub(super) job: BudgetedJob,
-    /// Number of the last frame that was handed out.
+    /// The sequence number of the last frame submitted to the store.
     pub(super) seq: u64,
     pub(super) outbox: Outbox,
-    /// What this lead is about with the knowledge, by receipt.
+    /// The state of this lead's exchanges with the knowledge actor, by receipt.
     pub(super) receipts: BTreeMap<ReceiptId, ReceiptPhase>,
     pub(super) now: Timestamp,
-    /// With how much less than usual tasks begin now.
+    /// The degradation level at which tasks currently start.
     pub(super) level: Level,
-    /// Timers for the wall time that do not count: its limit was raised since.
+    /// The number of armed wall time timers to ignore, because the limit was raised after they were armed.
     walls_raised: u32,
-    /// Whether an event since the last look at waiting calls may have ended one.
+    /// Whether an event since the last check of waiting calls may have ended a wait.
     pub(super) may_end_waits: bool,
     pub(super) inheritance: Arc<Inheritance>,
 }
 
-/// What this lead is about with the knowledge as to one run.
+/// The state of this lead's exchange with the knowledge actor about one run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ReceiptPhase {
-    /// It was asked what the run is shown, in vain.
+    /// The recall was requested, but returned no receipt.
     Unanswered,
-    /// It was told how the run has ended, with the outcome that counts, and has not acknowledged that yet.
+    /// The run was reported and awaits acknowledgement. Holds its most reliable outcome.
     Reported(TaskId, Option<Outcome>),
-    /// It has acknowledged, or is told no more by this lead.
+    /// The report was acknowledged, or this lead has given up on it.
     Told,
 }
 
-/// Events that wait to be appended, and steps that wait for them.
+/// Events that are waiting to be appended, and the actions that are waiting for them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outbox {
     pub(super) events: Vec<JobEvent>,
-    /// How many of the events need no frame of their own.
+    /// The number of `events` that do not require a frame by themselves.
     pub(super) buffered: usize,
     pub(super) blobs: Vec<Blob>,
     pub(super) held: Vec<Held>,
-    /// Steps that wait for nothing: what they bring about is recorded behind what they build on.
+    /// Actions that need not wait, because anything that they cause is journaled after the events that they depend on.
     pub(super) ready: Vec<Held>,
-    /// Frames under way, in their order, each with what waits for it.
+    /// The frames in flight, in order, each with the actions that are waiting for it.
     pub(super) in_flight: VecDeque<(u64, Vec<Held>)>,
-    /// The last frame that is known to be durable; 0 before the first one of this lead.
+    /// The last frame known to be durable, or 0 before this lead's first.
     pub(super) durable_seq: u64,
-    /// The last frame that says what the tasks are and what they work on.
+    /// The last frame that defines tasks or their inputs.
     pub(super) tasks_seq: u64,
-    /// The last frame in which a subtask has changed its parent's copy of the workspace.
+    /// The last frame in which a subtask changed its parent's workspace copy.
     pub(super) copies_seq: u64,
 }
 
@@ -90,7 +92,7 @@ impl Record {
         }
     }
 
-    /// Records an event: it is true from now on, and durable when its frame is.
+    /// Applies an event immediately and queues it for the next frame.
     pub(super) fn emit(&mut self, event: JobEvent) {
         self.job.apply(&event);
         self.may_end_waits |= !self.job.waits.is_unused() && may_end_wait(&event);
@@ -123,13 +125,14 @@ impl Record {
         }
     }
 
-    /// Records an event that needs no frame of its own: nothing depends on it before the job's next frame is durable.
+    /// Like [`Self::emit`], but does not trigger a frame. Nothing may depend on the event before the job's next frame
+    /// is durable.
     pub(super) fn emit_buffered(&mut self, event: JobEvent) {
         self.emit(event);
         self.outbox.buffered += 1;
     }
 
-    /// Most agents of the job at work at once.
+    /// Returns the maximum number of concurrent agents at the current degradation level.
     pub(super) fn agents_max(&self) -> usize {
         let spec = self.job.spec.as_ref();
         let usual = spec.map_or(1, |spec| spec.work.workers_max.max(1));
@@ -139,8 +142,8 @@ impl Record {
         usual as usize
     }
 
-    /// Puts on record with how much less than usual a worker begins. A task that has begun keeps its level: its later agents go
-    /// on with what the first one was given.
+    /// Journals the degradation level at which a worker starts. A task retains its level once started, so that its
+    /// later agents get the same inputs as the first.
     pub(super) fn note_level(&mut self, key: AgentKey) {
         let task_id = key.task_id;
         let level = self.level;
@@ -151,8 +154,8 @@ impl Record {
         }
     }
 
-    /// Whether a task was degraded, used a fallback or had a prompt truncated. Its outcome then says nothing of its model, its
-    /// strategy or the signals shown. The planning task answers for all tasks.
+    /// Whether a task was degraded, used a fallback model or had a prompt truncated. Its outcome is then no evidence
+    /// about its model, strategy or signals. For the planning task, this covers all tasks.
     pub(super) fn had_less(&self, task_id: TaskId) -> bool {
         let had_less = |task: &TaskState| task.level >= Level::SmallModels || task.is_impaired();
         if task_id == TaskId::planning(self.job.job_id) {
@@ -161,26 +164,26 @@ impl Record {
         self.job.tasks.get(&task_id).is_some_and(had_less)
     }
 
-    /// Whether this lead has asked what an agent is shown.
+    /// Whether this lead has already requested a recall for an agent.
     pub(super) fn has_asked(&self, key: AgentKey) -> bool {
         !self.receipts.is_empty() && self.receipts.contains_key(&receipt_of(&self.job, key))
     }
 
-    /// Lets a step out once everything recorded so far is durable.
+    /// Defers an action until all events emitted so far are durable.
     pub(super) fn hold(&mut self, step: impl Into<Held>) {
         self.outbox.held.push(step.into());
     }
 
-    /// Lets a step out at once. Only for what shows nothing that is not durable.
+    /// Issues an action without waiting. The action must not expose anything that is not durable yet.
     pub(super) fn at_once(&mut self, step: impl Into<Held>) {
         self.outbox.ready.push(step.into());
     }
 
-    /// Makes what has come of a proposal the next version of its artifact, and answers with the verdict. Nothing where
-    /// another version came first: the proposal must be merged with that one, and reviewed again.
+    /// Records a merged proposal as the next version of its artifact, and returns the verdict. Returns `None` if
+    /// another version came first, in which case the proposal must be merged with that version and reviewed again.
     ///
-    /// Version, verdict and the end of the proposer's task stand in one frame: a lead that dies has recorded all of
-    /// them, or none.
+    /// The version, the verdict and the end of the proposing task share one frame, so a crash loses all of them or
+    /// none.
     pub(super) fn take_in(&mut self, merged: Merged) -> Option<Review> {
         let Merged {
             review,
@@ -212,8 +215,8 @@ impl Record {
         Some(review)
     }
 
-    /// Sets the worst case of a step aside, if the budget has room. Answers whether that is to be recorded: a step that
-    /// asks again keeps what it has.
+    /// Reserves a step's worst-case cost if the budget allows. Returns whether the reservation is new and must be
+    /// journaled. A repeated request retains its existing reservation.
     pub(super) fn reserve(
         &mut self,
         task_id: TaskId,
@@ -229,7 +232,7 @@ impl Record {
         }
     }
 
-    /// Raises limits while the lead works.
+    /// Raises the budget of a running job.
     pub(super) fn raise_limits(&mut self, cx: Cx, limits: Limits) {
         let before = self.job.wall_left_ms();
         self.emit(JobEvent::BudgetToppedUp { limits });
@@ -241,14 +244,16 @@ impl Record {
         }
     }
 
-    /// Whether the wall time is over now that a timer says so: one that was armed for a lower limit does not count.
+    /// Handles a wall time timer, and returns whether the time is really up. A timer armed for an earlier, lower limit
+    /// is ignored.
     pub(super) fn is_wall_over(&mut self) -> bool {
         let is_over = self.walls_raised == 0;
         self.walls_raised = self.walls_raised.saturating_sub(1);
         is_over
     }
 
-    /// Replaces the model costs in a step's reservation with lower ones, so that a crash charges no more than the tenant reserved.
+    /// Lowers the model costs in a step's reservation, so that a crash charges no more than was reserved from the
+    /// tenant's budget.
     pub(super) fn lower(&mut self, task_id: TaskId, step_id: StepId, lowered: Amount) {
         let held = self.job.ledger.held_by(step_id);
         let amount = held.minus(held.of_models().minus(lowered));
@@ -262,7 +267,7 @@ impl Record {
         }
     }
 
-    /// Lets an agent ask its model for a step, once that is on record.
+    /// Journals that a step's model request is being sent, and allows the agent to send it once that is durable.
     pub(super) fn let_ask(&mut self, from: AgentKey, step_id: StepId) {
         if !self.job.ledger.is_asked(step_id) {
             self.emit(JobEvent::StepAsked {
@@ -273,7 +278,8 @@ impl Record {
         self.hold(LeadStep::Tell(from, AgentCommand::MayAsk(step_id)));
     }
 
-    /// Gives the work of this name to an agent's task unless another one holds it, and says which once that is on record.
+    /// Claims the named work for an agent's task unless another task holds it, and sends the agent the result once that
+    /// is durable.
     pub(super) fn claim(&mut self, from: AgentKey, step_id: StepId, name: String) {
         let holder = self.job.claims.holder(&name, &self.job.tasks);
         let task_id = from.task_id;
@@ -284,7 +290,8 @@ impl Record {
         self.hold(LeadStep::Tell(from, AgentCommand::Claimed(step_id, is_won)));
     }
 
-    /// Books what calls of models may have cost that were made for one task, or for any, and whose end no agent will tell.
+    /// Charges the worst case of the sent model calls whose outcome no agent will report, for the task `of` or else for
+    /// all tasks.
     pub(super) fn book_lost(&mut self, of: Option<TaskId>) {
         let ledger = &self.job.ledger;
         let lost: Vec<_> = ledger
@@ -300,7 +307,7 @@ impl Record {
         }
     }
 
-    /// Gives back what earlier leads have set aside for tasks that may not be on the list any more.
+    /// Releases the reservations that earlier leads left for a node's tasks, which may no longer be on its list.
     pub(super) fn release_node(&mut self, index: usize) {
         let held = self.job.ledger.outstanding().map(|(task_id, ..)| task_id);
         let own = held.filter(|task_id| self.job.node_of(*task_id).is_some_and(|(node, _)| node == index));
@@ -310,14 +317,14 @@ impl Record {
         }
     }
 
-    /// Releases the reservations of all steps.
+    /// Releases every reservation in the job.
     pub(super) fn release_steps(&mut self) {
         for (task_id, step_id, _) in self.job.ledger.outstanding().collect::<Vec<_>>() {
             self.emit(JobEvent::BudgetReleased { task_id, step_id });
         }
     }
 
-    /// Gives back what is set aside for steps of a task.
+    /// Releases the reservations of a task's steps.
     pub(super) fn release_all(&mut self, task_id: TaskId) {
         let outstanding: Vec<StepId> = self
             .job
@@ -332,7 +339,7 @@ impl Record {
     }
 }
 
-/// Whether an event can change the outcome of a waiting call; the frequent ones cannot.
+/// Whether an event can change the outcome of a waiting call. The most frequent events cannot.
 const fn may_end_wait(event: &JobEvent) -> bool {
     !matches!(
         event,
@@ -348,18 +355,19 @@ const fn may_end_wait(event: &JobEvent) -> bool {
     )
 }
 
-/// A step that is finished when it leaves: at once, or when everything recorded before it is durable.
+/// A queued action, which is turned into a `LeadStep` only when it is issued: either at once, or when all earlier
+/// events are durable.
 #[derive(Debug, Clone)]
 pub(super) enum Held {
-    /// One that is finished.
+    /// An action that is already fully built.
     Step(LeadStep),
-    /// Make a plan.
+    /// Build a plan.
     MakePlan,
-    /// Validate a plan, by its author.
+    /// Validate a plan from the given author.
     ValidatePlan(Plan, String),
-    /// Look for earlier work of a task.
+    /// Look up an earlier result for a task.
     LookUp(TaskId),
-    /// Ask what an agent is to be shown.
+    /// Recall the signals to show to an agent.
     Recall(AgentKey, Cut),
     /// Start an agent.
     Start(AgentKey),

@@ -1,7 +1,7 @@
-//! The calls that a child job passes to its parent, and the relay tasks that make them there.
+//! Tool calls that a child job relays to its parent, and the relay tasks that make them there.
 //!
-//! A relay task has its caller's role and makes all such calls of one run. So the policy, approvals, locks and the rule for the same
-//! write treat it as they would treat that caller.
+//! A relay task has its caller's role and makes all the relayed calls of one run. The policy, approvals, locks and
+//! write deduplication therefore treat it as they would treat the caller.
 
 use std::sync::Arc;
 
@@ -25,13 +25,13 @@ use super::messages::{Cx, LeadStep};
 use super::parts::lineage;
 use super::{Bugs, Lead};
 
-/// The time after which a child whose agents all wait for its parent pauses, and so returns its budget and its slot.
+/// A child whose agents are all waiting for its parent pauses after this time, which returns its budget and slot.
 const IDLE_MS: u64 = 1500;
 
-/// The number of leads in a row that a child may lose without a step, before it is suspected of killing its nodes.
+/// A child that loses more consecutive leads than this without taking a step is suspected of crashing its nodes.
 const LOST_LEADS_MAX: u32 = 3;
 
-/// Returns the caller of a relay task and the tasks above it in its child job, each with its run.
+/// Returns a relay task's caller and the caller's ancestors in the child job, each with its run.
 pub(super) fn callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (TaskId, u32)> {
     job.children
         .call_of(relay)
@@ -41,7 +41,7 @@ pub(super) fn callers(job: &JobState, relay: TaskId) -> impl Iterator<Item = (Ta
 
 /// The parent's side.
 impl<B: Bugs> Lead<B> {
-    /// Gives a child's new calls to their relay tasks, and returns the relay tasks of all its open calls.
+    /// Assigns a child's new calls to their relay tasks, and returns the relay tasks of all its open calls.
     pub(super) fn relay_calls(&mut self, report: &ChildReport) -> Vec<TaskId> {
         self.end_relays(report.task_id, |last| {
             !report.open_tasks.contains(&last.caller)
@@ -97,7 +97,7 @@ impl<B: Bugs> Lead<B> {
         TaskId::derive(self.record.job.job_id, &name, None)
     }
 
-    /// Parks a relay task until its child's next report, or ends it if its caller has no more use for it.
+    /// Parks a relay task until the child's next report, or cancels it if its caller no longer needs it.
     pub(super) fn park_relay(&mut self, relay: TaskId) {
         let job = &self.record.job;
         match job.tasks[&relay].node.filter(|_| !job.is_current_relay(relay)) {
@@ -108,7 +108,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Ends the relay tasks of a child whose callers have ended. One whose write may have been sent settles that first.
+    /// Ends a child's relay tasks whose callers have ended. A relay task whose write may have been sent settles that
+    /// write first.
     pub(super) fn end_relays(&mut self, parent: TaskId, has_ended: impl Fn(&RelayedCall) -> bool) {
         for relay in self
             .record
@@ -134,7 +135,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the outcomes of the calls that a child waits for; without a report, of all latest calls.
+    /// Returns the outcomes of the calls that a child is waiting for. Without a report, returns the outcome of each
+    /// relay task's latest call.
     pub(super) fn relayed_answers(&self, parent: TaskId, report: Option<&ChildReport>) -> Vec<RelayedAnswer> {
         let job = &self.record.job;
         let relays = job.children.relays.get(&parent).into_iter().flatten();
@@ -161,7 +163,7 @@ Some(RelayedAnswer {
 
 /// The child's side.
 impl<B: Bugs> Lead<B> {
-    /// Passes a call to the parent job, and returns whether it was one for that.
+    /// Relays a call to the parent job if the parent must make it. Returns whether it did.
     pub(super) fn asks_parent(&mut self, call: &Pending<'_>) -> bool {
         let Pending { from, intent, .. } = *call;
         let is_own = call.tool.is_none() && [DELEGATE, EXPAND].contains(&intent.call.tool.as_str());
@@ -225,7 +227,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Pauses a child that has had nothing to do for a while. Its parent keeps its deadlines meanwhile.
+    /// Pauses a child that has been idle for `IDLE_MS`. The parent tracks the child's deadlines meanwhile.
     pub(super) fn pause_for_parent(&mut self, cx: Cx) {
         let due = Timestamp(self.idle_since.get_or_insert(cx.now).0 + IDLE_MS);
         if cx.now < due {
@@ -250,7 +252,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Ends a child as its first task has ended.
+    /// Ends a child job with the result of its first task.
     pub(super) fn finish_child(&mut self, cx: Cx) {
         let task = &self.record.job.tasks[0];
         let wall_ms = cx.run_ms;

@@ -1,8 +1,9 @@
-//! Beginning anew: documents that are tried again when a job is resumed, and work whose documents changed under it.
+//! Invalidation: redoing work that a person rejected or whose documents changed, and retrying unread documents when a
+//! job is resumed.
 //!
-//! A document that is not what it was when the job listed it is set aside: its readers' work no longer counts, and
-//! what was built on it is built again on the rest. A resumed job tries again just what could not be read; only where
-//! that brought something is the work behind it done anew.
+//! A document that has changed since the job listed it is excluded. The work of its readers is discarded, and anything
+//! built on that work is rebuilt from the remaining documents. A resumed job retries only the documents that could not
+//! be read, and redoes dependent work only if a retry yields something.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,21 +24,22 @@ use super::parts::{PARTS_AUTHOR, members, nodes_where, owner_of, tasks_of};
 use super::record::Record;
 use super::standing::{NodePhase, Standing};
 
-/// The name under which a person's verdict is kept on work that was taken from an earlier job.
+/// The artifact name under which a person's verdict on reused work is recorded.
 const PERSON: &str = "person";
 
-/// Work that is begun anew, with what is said of it on record.
+/// Invalidates and reopens tasks, and journals the reason.
 #[derive(Debug)]
 pub(super) struct Reopening<'a> {
     pub(super) record: &'a mut Record,
-    /// Tasks of which earlier work was looked for.
+    /// Tasks whose memo lookup has finished.
     pub(super) looked_up: &'a mut BTreeMap<TaskId, Option<Digest>>,
     pub(super) nodes: &'a BTreeMap<usize, NodePhase>,
     pub(super) planted: LeadBugs,
 }
 
 impl Record {
-    /// Records the parent's objections to a task that is about to start, and to its width or debate.
+    /// Journals the objections inherited from a fork's parent for a task that is about to start, and for its ensemble
+    /// node.
     pub(super) fn inherit_objections(&mut self, task_id: TaskId) {
         if self.inheritance.objections.is_empty() {
             return;
@@ -66,8 +68,8 @@ impl Reopening<'_> {
         }
     }
 
-    /// Has work done anew that a person calls wrong. What had failed beside it, or was cut off by the end of the job, is
-    /// tried again as well.
+    /// Reopens work that a person has rejected. Other tasks that had failed, or were cancelled when the job ended, are
+    /// retried too.
     pub(super) fn invalidate(&mut self, invalid: &Invalidation) {
         let task_id = invalid.task_id;
         let known = self.record.job.tasks.get(&task_id);
@@ -77,7 +79,7 @@ impl Reopening<'_> {
         };
         let fresh = known.filter(|task| task.base().times == invalid.times);
         let Some(task) = fresh.filter(is_needed) else {
-            // An earlier lead has heard it.
+            // An earlier lead has already applied this request.
             return;
         };
         let posted = task.versions.last();
@@ -95,7 +97,7 @@ impl Reopening<'_> {
             score_milli: None,
             merged_with: None,
         };
-        // A job that has failed would do so again for whatever else had failed in it.
+        // Retry the other failures too, or a failed job would fail again because of them.
         let has_failed = |task: &TaskState| {
             let is_cause = task.reason != Some(ReasonCode::DependencyFailed);
             is_cause
@@ -132,7 +134,7 @@ impl Reopening<'_> {
             self.reopen(task_id, None);
         }
         self.reopen(task_id, None);
-        // Behind the reopening, so that it counts as said of the present work.
+        // Emitted after the reopening, so that the objection applies to the new work.
         self.record.emit(JobEvent::ArtifactReviewed { task_id, review });
     }
 
@@ -146,14 +148,14 @@ impl Reopening<'_> {
         {
             self.drop_members(task_id);
         }
-        // Earlier work is looked for anew: it is other work now.
+        // The work is different now, so look up its memo again.
         self.looked_up.remove(&task_id);
         self.record.emit(JobEvent::TaskReopened { task_id, item });
-        // What its earlier work had taught says nothing of what is made now.
+        // Lessons from the earlier work do not apply to the new work.
         self.record.forget_lessons(task_id);
     }
 
-    /// Has a shaped node start without its earlier attempts, and with its whole budget.
+    /// Drops an ensemble node's earlier members, so that it restarts with its full budget.
     pub(super) fn drop_members(&mut self, task_id: TaskId) {
         let job = &self.record.job;
         let owner = job
@@ -182,8 +184,8 @@ impl Reopening<'_> {
         }
     }
 
-    /// Begins the tasks of a map anew that have failed with its dependencies, now that these have succeeded. A task whose item is
-    /// listed again keeps its work, but these have done none.
+    /// Reopens the tasks of a `map` node that failed only because of its dependencies, which have now succeeded. A task
+    /// whose item is listed again normally retains its result, but these tasks never ran.
     pub(super) fn retry_dependent(&mut self, index: usize) {
         let job = &self.record.job;
         let has_failed = |task_id: &&TaskId| {
@@ -227,9 +229,8 @@ impl Reopening<'_> {
         }
     }
 
-    /// Tries documents again that could not be read, as they are listed now. Those that were read and are something else
-    /// by now are read again as well; of one that is gone nothing is said any more.
-    /// A failed writer is retried too.
+    /// Retries the unread documents according to the new listing. Documents that have changed since they were read are
+    /// read again, and the work on deleted ones is discarded. A failed writer is retried too.
     pub(super) fn retry_unread(&mut self, listed: &[Arc<Item>]) {
         if let Some(writer) = self.standing().failed_writer() {
             self.reopen(writer, None);
@@ -286,7 +287,7 @@ impl Reopening<'_> {
         }
     }
 
-    /// Reopens the tasks of one document. Answers with the parts of it for which there is no task yet.
+    /// Reopens the tasks of one document. Returns the document's parts that have no task yet.
     fn retry_document(&mut self, path: &str, tasks: &[TaskId], listed: &[Arc<Item>]) -> Vec<Arc<Item>> {
         let now = parts_of(path, listed);
         let is_same = |task_id: &TaskId| {
@@ -297,7 +298,7 @@ impl Reopening<'_> {
                 == slice.map(|slice| slice.digest)
         };
         if now.is_empty() {
-            // It is gone; what was said of it stands.
+            // The document is gone, so its recorded failure remains.
             return Vec::new();
         }
         if tasks.iter().all(is_same) {
@@ -307,7 +308,7 @@ impl Reopening<'_> {
                 .filter(|task_id| self.standing().has_failed(*task_id));
             let mut again: Vec<TaskId> = failed.collect();
             if again.is_empty() {
-                // It was set aside, and is what it was again.
+                // The document was excluded as changed, but has its original content again.
                 again = tasks.to_vec();
             }
             for task_id in again {
@@ -325,7 +326,8 @@ impl Reopening<'_> {
             self.reopen(*task_id, Some(Arc::clone(item)));
         }
         for task_id in tasks.iter().skip(now.len()) {
-            // The document is shorter now and has no such part; what it was must not be taken for what it is.
+            // The document is shorter now. Clear this part, so that its old content is not mistaken for the current
+            // one.
             let item = self
                 .record
                 .job
@@ -345,8 +347,8 @@ impl Reopening<'_> {
     }
 }
 
-/// The parts of a document as it is listed now; of a folder that could not be looked into, the parts of all that it
-/// holds.
+/// Returns a document's parts in the new listing. For a directory that could not be read before, returns the parts of
+/// all its files.
 fn parts_of(path: &str, listed: &[Arc<Item>]) -> Vec<Arc<Item>> {
     let of = |wanted: &dyn Fn(&str) -> bool| -> Vec<Arc<Item>> {
         let parts = listed.iter().filter(|item| {
@@ -366,7 +368,7 @@ fn parts_of(path: &str, listed: &[Arc<Item>]) -> Vec<Arc<Item>> {
     own
 }
 
-/// Why documents were not read, as it follows their number.
+/// Returns the phrase that explains why documents were not read. It follows their count in a message.
 pub(super) const fn words_of(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::InputChanged => "changed or deleted",

@@ -1,7 +1,8 @@
-//! The rule for "the same write": which calls are answered from the record, and which are new.
+//! Write deduplication: which calls are replayed from the effect ledger, and which are new writes.
 //!
-//! A run is one round of one attempt. Each write from outside of it answers one equal call. Within it, a program repeats a write on
-//! purpose, and so does a model after another write or an edit.
+//! A run is one round of one attempt. Each write from outside the current run is replayed for one identical call.
+//! Within a run, a repeated write is intentional if it comes from a program, or from a model after another write or an
+//! edit.
 
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Digest;
@@ -24,11 +25,11 @@ use super::phases::TaskPhase;
 use super::relays::callers;
 use super::{Bugs, Lead};
 
-/// How often a call looks whether another task's write with its identity has ended.
+/// The interval at which a call checks whether another task's write with the same identity has ended.
 const POLL_MS: u64 = 100;
 
 impl<B: Bugs> Lead<B> {
-    /// Returns the write of this job that supplies the outcome of a call, if there is one.
+    /// Returns this job's earlier write whose outcome can be replayed for a call, if any.
     pub(super) fn equal_write(&self, task_id: TaskId, intent: &CallIntent) -> Option<ToolCallId> {
         let job = &*self.record.job;
         let is_equal = equal_to(intent);
@@ -38,7 +39,7 @@ impl<B: Bugs> Lead<B> {
                 .filter(|entry| has_outcome(entry) && is_equal(entry))
                 .last()
         {
-            // A subtask that runs beside this one gives it no reason to write again.
+            // A concurrent subtask's write is no reason for this task to write again.
             let root = root_of(job, task_id);
             let is_own = |write: &&LedgerEntry| {
                 root_of(job, write.task_id) != root
@@ -64,7 +65,7 @@ impl<B: Bugs> Lead<B> {
         found.map(|entry| entry.call_id)
     }
 
-    /// Whether a model asks for a write again after it was given the result of an earlier run's.
+    /// Whether a model is requesting a write again after it was given the replayed result from an earlier run.
     pub(super) fn insists(&self, call: &Pending<'_>) -> bool {
         let task_id = call.from.task_id;
         let mut own = self.record.job.calls.of_task(task_id);
@@ -80,7 +81,7 @@ impl<B: Bugs> Lead<B> {
             && !equal.iter().any(|entry| has_outcome(entry))
     }
 
-    /// Returns the identity of a write that must happen only once, by the arguments that would be sent.
+    /// Returns the identity of a write that must happen only once, computed from the arguments that would be sent.
     pub(super) fn once_of(&self, call: &Pending<'_>) -> Option<Digest> {
         let Repeats::Once(names) = &call.tool.as_ref()?.repeats else {
             return None;
@@ -92,7 +93,8 @@ impl<B: Bugs> Lead<B> {
         Some(once_digest(&call.intent.call.tool, names, arguments))
     }
 
-    /// Whether another call with this one's identity has taken effect, or may have. If so, the agent has been told.
+    /// Handles a call if another call with the same identity has or may have taken effect, by making its agent wait,
+    /// replaying the outcome or denying it. Returns whether it did.
     pub(super) fn happened_once(&mut self, cx: Cx, call: &Pending<'_>) -> bool {
         let Pending { from, intent, .. } = *call;
         let calls = &self.record.job.calls;
@@ -132,7 +134,8 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// Returns an equal write of another subtask of the same tree that is unsettled, or was made while this one awaited approval.
+    /// Returns an identical write by another subtask of the same tree that is unsettled, or that was made while this
+    /// call awaited approval.
     fn concurrent_twin(&self, call: &Pending<'_>) -> Option<&LedgerEntry> {
         let Pending { from, intent, .. } = *call;
         let job = &*self.record.job;
@@ -144,7 +147,7 @@ impl<B: Bugs> Lead<B> {
             .find(|other| Some(other.call_id) == recorded || is_unsettled(other) && is_equal(other))
     }
 
-    /// Answers a call with the outcome of another one, of this job or inherited.
+    /// Completes a call with the outcome of the call `of`, which is this job's or inherited.
     pub(super) fn replay(&mut self, cx: Cx, call: &Pending<'_>, of: ToolCallId) {
         let Pending { from, intent, .. } = *call;
         let inherited = self.record.inheritance.get(of).map(|found| {
@@ -169,7 +172,7 @@ impl<B: Bugs> Lead<B> {
         self.on_call(cx, from, intent);
     }
 
-    /// Returns the order for a call that has its outcome.
+    /// Returns the order for a call whose outcome is already recorded.
     pub(super) fn recorded_order(&self, entry: &LedgerEntry) -> CallOrder {
         let task_id = entry.task_id;
         let Some(of) = entry.replays else {
@@ -177,7 +180,7 @@ impl<B: Bugs> Lead<B> {
         };
         let inheritance = &self.record.inheritance;
         let inherited = inheritance.get(of);
-        // The parent's later responses fit only the very outcome that its agent read.
+        // The parent's later responses match only the exact outcome that its agent read.
         let is_served = self.is_served(task_id);
         if let Some(order) = inherited
             .filter(|call| is_served || !call.entry.is_in_effect())
@@ -209,7 +212,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a task has been told since a call to an MCP server that the server has forgotten it.
+    /// Whether a later call of the same task to the same MCP server failed because the server had lost its session.
     fn is_before_lost_session(&self, entry: &LedgerEntry) -> bool {
         let server = |tool: &str| match &self.roles.own_tools().tools.get(tool)?.run {
             ToolRun::Mcp(call) => Some(&call.server.name),
@@ -226,7 +229,8 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Returns why a write cannot be told apart from others: it lacks a part of its identity, or a number has lost digits.
+    /// Returns an error message if a write cannot be reliably identified, because an identifying argument is missing or
+    /// a number has lost precision.
     pub(super) fn ambiguity(&self, call: &Pending<'_>) -> Option<String> {
         let arguments = &call.intent.call.args;
         if let Some(Repeats::Once(names)) = call.tool.as_ref().map(|tool| &tool.repeats)
@@ -240,7 +244,7 @@ impl<B: Bugs> Lead<B> {
             .then(|| "a number has too many digits to be sent exactly: pass it as a string".to_owned())
     }
 
-    /// Whether a task gets the very outcomes that the parent's task got.
+    /// Whether a task must receive exactly the outcomes that its counterpart in the forked job received.
     pub(super) fn is_served(&self, task_id: TaskId) -> bool {
         !self.is_model(task_id)
             || self.follows_parent(task_id)
@@ -252,7 +256,7 @@ impl<B: Bugs> Lead<B> {
                 .is_some_and(|call| call.is_served)
     }
 
-    /// Whether the latest response of a task's model came from the record.
+    /// Whether the latest response of a task's model was served from a recording or cache.
     fn follows_parent(&self, task_id: TaskId) -> bool {
         let steps = self
             .record
@@ -268,7 +272,7 @@ impl<B: Bugs> Lead<B> {
             .is_some_and(|details| details.cached)
     }
 
-    /// Whether an equal call may be a sign that its agent has lost track.
+    /// Whether an identical call may be accidental, because the agent has lost track.
     fn repeats_by_mistake(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         let tool = self.roles.own_tools().tools.get(&intent.call.tool);
         self.is_model(task_id) && tool.is_none_or(|tool| tool.repeats != Repeats::Allowed)
@@ -280,7 +284,7 @@ impl<B: Bugs> Lead<B> {
         own.filter(move |entry| !entry.is_earlier && entry.seq >= start)
     }
 
-    /// Returns the writes of a task's tree of subtasks after a call, or all of them, oldest first.
+    /// Returns the writes of a task's subtask tree after `call_id`, or all of them if that is `None`, oldest first.
     fn writes_after(&self, task_id: TaskId, call_id: Option<ToolCallId>) -> Vec<&LedgerEntry> {
         let job = &*self.record.job;
         let position = |entry: &&LedgerEntry| job.calls.position(entry.call_id);
@@ -295,7 +299,7 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Whether a value has a number beyond 64 bits, which parsing has rounded.
+/// Whether a value contains a number beyond 64 bits, which parsing has rounded.
 fn has_huge_number(value: &Value) -> bool {
     match value {
         Value::Number(number) => {

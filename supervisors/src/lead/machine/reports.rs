@@ -1,4 +1,4 @@
-//! Handling the reports of agents: steps, posted work, reviews and failures.
+//! Handling of agents' reports: steps, posted work, reviews and failures.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl<B: Bugs> Lead<B> {
             AgentEvent::Reserve(wanted) => self.on_reserve(from, wanted),
             AgentEvent::ReserveRead(wanted) => self.on_reserve_read(from, wanted),
             AgentEvent::ReserveBeside(wanted) => self.on_reserve_beside(from, wanted),
-            // Agents that are about to be stopped ask nothing more.
+            // Agents that are about to be stopped may send no more requests.
             AgentEvent::Asks(_) if self.stopping => {}
             AgentEvent::Asks(step_id) => self.record.let_ask(from, step_id),
             AgentEvent::Lowered(step_id, amount) => self.record.lower(from.task_id, step_id, amount),
@@ -61,7 +61,7 @@ impl<B: Bugs> Lead<B> {
                 if self.on_step_taken(from, *step, bodies, edit)
                     && let Some(wanted) = next
                 {
-                    // What the step has given back goes to those who asked before.
+                    // Budget released by this step goes to earlier waiters first.
                     self.retry_deferred();
                     self.on_reserve(from, wanted);
                 }
@@ -102,7 +102,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Records a step; false where it is not the next one of its task.
+    /// Records a step. Returns `false` if it is not its task's next step.
     pub(super) fn on_step_taken(
         &mut self,
         from: AgentKey,
@@ -116,7 +116,7 @@ impl<B: Bugs> Lead<B> {
             .tasks
             .get(&from.task_id)
             .map_or(0, |task| task.steps.len());
-        // A model call that ran beside others has its position only now.
+        // A concurrent model call gets its position only now, so its ID does not derive from it.
         let is_known = step.step_id == StepId::derive(from.task_id, step.seq)
             || self.record.job.ledger.holds(step.step_id);
         if step.seq as usize != expected || !is_known {
@@ -226,7 +226,7 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         let rounds_max = self.material().rounds_max(task_id);
-        // A model continues its conversation to fix its work; a program runs again.
+        // A model revises its work in the same conversation, whereas a program runs again from the start.
         let starts_over = self.role_of(task_id).is_some_and(|role| !role.is_model());
         if accepted {
             self.merge_files(task_id);
@@ -290,13 +290,14 @@ impl<B: Bugs> Lead<B> {
         calls.any(|entry| entry.state == CallState::Prepared)
     }
 
-    /// Whether the plan provides for a task's failure, so that its job need not pause at the task's limits.
+    /// Whether the plan handles a task's failure, so that the job need not pause at the task's limits.
     pub(super) fn handles_failure(&self, task_id: TaskId) -> bool {
         let node = self.record.job.node_of(task_id);
         node.is_some_and(|(_, node)| node.optional || node.part.is_some()) || self.compensates_on_failure()
     }
 
-    /// Makes the step limit of a worker's task a reason to pause. A limit that its plan has set stays a failure.
+    /// Turns an SDK worker's failure at the default per-task step limit into a pause of the job. A limit set by the
+    /// plan remains a failure.
     fn resumable(&self, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
         let job = &self.record.job;
         let is_of_worker = self
@@ -320,7 +321,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Has a larger model take a task over; false where there is none, or the failure says nothing of the work.
+    /// Escalates a task to a larger model and queues it. Returns `false` if there is no such model, or if the failure
+    /// is unrelated to the work.
     fn hand_on(&mut self, task_id: TaskId, reason: ReasonCode, detail: &str) -> bool {
         let is_cancelled = self.state == LeadState::Closing(Closing::Cancel);
         let is_taken = !is_cancelled && self.ladder().climb(task_id, reason, detail);

@@ -1,6 +1,7 @@
-//! Asks the `otp` machine which members of a group restart.
+//! Uses the `otp` state machine to decide which members of a group restart.
 //!
-//! The lead stops and starts tasks through its journal, so here every stop and start completes at once.
+//! The lead stops and starts tasks through its journal, so every stop and start is treated here as completing
+//! immediately.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,13 +10,14 @@ use anthill_contracts::job::supervision::{RestartStrategy, Supervision};
 use anthill_otp::child_spec::{ChildId, ChildSpec, Strategy, SupervisorSpec};
 use anthill_otp::strategy::{CallerId, Command, Cx, Exit, Incarnation, Input, Machine, Output, Slot};
 
-/// The members of one supervisor, and its recent restarts.
+/// One supervisor's members and its recent restarts.
 #[derive(Debug, Clone)]
 pub(super) struct RestartGroup<K> {
     machine: Machine<K>,
     members: Vec<(K, Slot, Incarnation)>,
     now: Duration,
-    /// The time spent in backoff. If it counted, a long backoff would keep the limit from ever being reached.
+    /// Time spent in backoff. It is excluded from the restart window, or a long backoff would prevent the limit from
+    /// ever being reached.
     waited: Duration,
 }
 
@@ -40,8 +42,8 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
         group
     }
 
-    /// Returns the members that restart because one has crashed, in their order, or `None` if that exceeds the limit. `open` lists
-    /// the unfinished members in their order.
+    /// Returns the members to restart after a crash, in start order, or `None` if the restart limit is exceeded. `open`
+    /// lists the unfinished members in start order.
     pub(super) fn on_crash(&mut self, now: Duration, open: &[K], crashed: K) -> Option<Vec<K>> {
         self.now = self.now.max(now.saturating_sub(self.waited));
         let id = |member: K| ChildId::new(member.to_string());
@@ -54,7 +56,7 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
             self.command(Command::Delete { id: id(member) });
         }
         for member in open {
-            // The machine refuses a member that it has already.
+            // The machine ignores this for a member that it already has.
             self.command(Command::Add {
                 spec: ChildSpec::worker(id(*member)),
                 payload: *member,
@@ -69,7 +71,7 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
         (!self.machine.is_ending()).then_some(started)
     }
 
-    /// Keeps a backoff out of the period.
+    /// Excludes a backoff from the restart window.
     pub(super) fn note_backoff(&mut self, wait: Duration) {
         self.waited += wait;
     }
@@ -79,7 +81,7 @@ impl<K: Copy + Eq + ToString> RestartGroup<K> {
         self.feed(Input::Command { caller, command });
     }
 
-    /// Runs the machine until it rests, and returns the members that it has started.
+    /// Runs the machine until it is idle, and returns the members that it started.
     fn feed(&mut self, input: Input<K>) -> Vec<K> {
         let cx = Cx {
             now: self.now,

@@ -9,16 +9,16 @@ use super::phases::TaskPhase;
 use super::standing::NodePhase;
 use super::{Bugs, Lead};
 
-/// How often one task is begun anew in a run because documents changed; files that never stand still would else have
-/// a job written for ever.
+/// Maximum number of times per run that a task is reopened because its documents changed. Without a limit, constantly
+/// changing files would keep a job running forever.
 pub(super) const REWORKED_MAX: u32 = 3;
 
 impl<B: Bugs> Lead<B> {
-    /// Documents are not what they were: sets them aside, and begins anew what was built on them.
+    /// Handles an agent's report that documents have changed: excludes them, and reopens the work built on them.
     pub(super) fn on_inputs_changed(&mut self, from: AgentKey, paths: &[String]) {
         self.phases.let_go(from);
         if self.state != LeadState::Working {
-            // The next lead meets the same.
+            // The next lead will detect the same change.
             return;
         }
         let fresh: Vec<String> = paths
@@ -32,7 +32,7 @@ impl<B: Bugs> Lead<B> {
         }
         let task_id = from.task_id;
         if is_news && self.record.job.finds_own_way(task_id) {
-            // What it has said stands, but for what it says of these: its answer is composed again.
+            // The agent's work stays valid except for these documents, so only its answer is composed again.
             self.start_agent(AgentKey {
                 kind: AgentKind::Worker,
                 ..from
@@ -47,7 +47,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Finds out which nodes came to nothing because one that they build on did.
+    /// Marks the nodes that cannot succeed because a dependency did not.
     pub(super) fn find_broken(&mut self) {
         loop {
             let builds_on_none = |index: &usize| {
@@ -64,7 +64,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a task has begun and no agent works on it any more.
+    /// Whether a task is running according to the journal, but has no phase in this lead.
     fn is_stranded(&self, task_id: TaskId) -> bool {
         let is_running = self
             .record
@@ -75,13 +75,13 @@ impl<B: Bugs> Lead<B> {
         is_running && !self.is_under_way(task_id)
     }
 
-    /// Whether an agent works on a task, or is about to.
+    /// Whether an agent is running a task or is about to.
     fn is_under_way(&self, task_id: TaskId) -> bool {
         self.phases.of(task_id).is_some()
     }
 
-    /// Reopens nodes that were begun on other ground than there is now, once that ground stands. Who works on such a
-    /// task still may end first: the call is paid for. What only waits for a worker need not begin.
+    /// Reopens nodes whose inputs have changed, once the new inputs are finished. A running agent may finish first,
+    /// because its call is paid for. Tasks that are only queued are dequeued.
     pub(super) fn reopen_outdated(&mut self) {
         for index in 0..self.record.job.nodes.len() {
             if !self.standing().is_outdated(index) || self.state != LeadState::Working {
@@ -97,7 +97,7 @@ impl<B: Bugs> Lead<B> {
             let mut deps = self.standing().dep_indexes(index);
             let restarts = self.may_restart(index);
             if restarts {
-                // Its own result is begun anew with it.
+                // The subplan's own last node is reopened with it, so do not wait for that.
                 deps.pop();
             }
             let is_due = deps.iter().all(|dep| self.standing().stands(*dep))
@@ -114,7 +114,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Begins a task anew that was made for other ground; one that an earlier lead has begun anew stays.
+    /// Reopens a task whose inputs have changed, unless an earlier lead already did.
     fn rework(&mut self, task_id: TaskId) {
         let is_outdated = self
             .record

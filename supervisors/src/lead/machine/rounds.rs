@@ -1,4 +1,4 @@
-//! Subplans that are worked on until their result is good.
+//! Subplans that repeat until their result meets their `until` condition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use super::bugs::LeadBugs;
 use super::record::Record;
 use super::standing::{NodePhase, Standing};
 
-/// Most characters of one reflection; there are fewer than [`anthill_contracts::job::plan::ROUNDS_MAX`] of them.
+/// Maximum length, in characters, of one reflection: a note on why an earlier round did not pass. There are fewer than
+/// [`anthill_contracts::job::plan::ROUNDS_MAX`] of them.
 const REFLECTION_CHARS_MAX: usize = 500;
 
-/// Subplans that are worked on once more.
+/// Adds rounds to repeating subplans.
 #[derive(Debug)]
 pub(super) struct Rounds<'a> {
     pub(super) record: &'a mut Record,
@@ -35,8 +36,8 @@ impl Rounds<'_> {
         }
     }
 
-    /// Begins another round of a subplan, if it may have one. Without a reason the last round has come to nothing, and the
-    /// failure is the reason.
+    /// Starts another round of a subplan if it may have one, and returns whether it did. If `reason` is `None`, the
+    /// last round failed, and that failure is used as the reason.
     pub(super) fn begins_round(&mut self, index: usize, node: &PlanNode, reason: Option<&str>) -> bool {
         let rounds = 1 + reflections(node, &node.id).count();
         let may_have_more = rounds < node.rounds_max.unwrap_or(ROUNDS_USUAL) as usize;
@@ -62,7 +63,7 @@ impl Rounds<'_> {
                 .is_some_and(|(plan, (_, inner))| is_within(plan, inner, &node.id))
         };
         let mut entries = job.calls.entries().iter();
-        // A new round has new tasks, which an effect in doubt would not stop.
+        // A new round has new tasks, which a write in doubt would not block.
         let is_final = entries.any(|entry| {
             (entry.forbids_retry() || entry.state == CallState::InDoubt) && is_inside(entry.task_id)
         });
@@ -85,7 +86,7 @@ impl Rounds<'_> {
         self.add_round(&told, earlier, reason)
     }
 
-    /// Begins a subplan with its first round again: what it has done was about other ground.
+    /// Restarts a subplan from its first round, because its inputs have changed.
     pub(super) fn restart_rounds(&mut self, index: usize) {
         let Some(node) = self.standing().plan_node(index).cloned() else {
             return;
@@ -100,13 +101,13 @@ impl Rounds<'_> {
         self.add_round(&fresh, None, "its inputs changed".to_owned());
     }
 
-    /// Puts a round of a subplan in the place of the last one.
+    /// Replaces a subplan's last round with a new one.
     fn add_round(&mut self, node: &PlanNode, earlier: Option<String>, reason: String) -> bool {
         let Some(plan) = &self.record.job.plan else {
             return false;
         };
         let taken: BTreeSet<String> = plan.iter().map(|node| node.id.clone()).collect();
-        // The job does not rest on the last round any more; what it has made stays.
+        // The job no longer depends on the last round, but its outputs are retained.
         let nodes = plan.nodes.iter().zip(&self.record.job.nodes);
         let dropped = nodes.filter(|(other, state)| !state.is_dropped() && is_within(plan, other, &node.id));
         let (dropped, tasks): (Vec<String>, Vec<&Vec<TaskId>>) = dropped
@@ -132,30 +133,30 @@ impl Rounds<'_> {
     }
 }
 
-/// Whether a node is a subplan that is worked on until its result is good.
+/// Whether a node is a subplan with an `until` condition.
 pub(super) const fn is_repeated(node: &PlanNode) -> bool {
     matches!(node.kind, NodeKind::Subplan) && node.until.is_some()
 }
 
-/// How a line begins among instructions that says why an earlier round of this subplan did not pass. One within it is
-/// told so as well, and must not take it for its own.
+/// Returns the prefix of the instruction lines that explain why earlier rounds of `subplan` did not pass. It names the
+/// subplan, because nested subplans inherit these lines and must not count them as their own.
 fn reflection(subplan: &str) -> String {
     format!("An earlier round of `{subplan}` did not pass: ")
 }
 
-/// Why earlier rounds of a subplan did not pass, as a node was told; each round adds one.
+/// Returns the reasons in a node's instructions why earlier rounds of `subplan` did not pass, one per round.
 pub(super) fn reflections<'a>(node: &'a PlanNode, subplan: &str) -> impl Iterator<Item = &'a str> {
     let begin = reflection(subplan);
     let lines = node.instructions.iter().flat_map(|text| text.lines());
     lines.filter_map(move |line| line.strip_prefix(&begin))
 }
 
-/// Whether a node belongs to a subplan, or to one within it.
+/// Whether a node belongs to a subplan, directly or through a nested one.
 pub(super) fn is_within(plan: &Plan, node: &PlanNode, subplan: &str) -> bool {
     plan.subplans_around(node).any(|around| around.id == subplan)
 }
 
-/// The instructions of a subplan with one more reason why it did not pass.
+/// Returns a subplan's instructions with one more reflection appended.
 fn reflect(subplan: &PlanNode, reason: &str) -> String {
     let reason = reason.split_whitespace().collect::<Vec<_>>().join(" ");
     let reason: String = reason.chars().take(REFLECTION_CHARS_MAX).collect();

@@ -1,7 +1,8 @@
-//! The writes that other jobs have made for the rows of a table.
+//! The writes that other jobs have made for a table's rows.
 //!
-//! Only the last job that wrote for a row describes the world, since it may have reversed earlier writes. So its writes answer equal
-//! calls, and every other sign of an earlier write needs a person.
+//! Only the last job that wrote for a row reflects the current external state, because it may have reversed earlier
+//! writes. Its writes are therefore replayed for identical calls, and any other evidence of an earlier write requires a
+//! person's approval.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,20 +13,20 @@ use anthill_contracts::ports::clock::Timestamp;
 
 use super::parts::{calls_below, root_of};
 
-/// The history of each row, by its task in this job.
+/// The write history of each row, keyed by the row's task in this job.
 #[derive(Debug, Default)]
 pub(super) struct RowHistory {
     writes: BTreeMap<TaskId, Vec<RowWrite>>,
-    /// The jobs that were read, and those whose results they had reused.
+    /// The jobs that were loaded. `reused_from` has the jobs whose results they reused.
     jobs: BTreeSet<JobId>,
     reused_from: BTreeMap<TaskId, BTreeSet<JobId>>,
     undone: BTreeSet<ToolCallId>,
     has_other_key: bool,
-    /// Each job with the time of its end if it has one, and its rows unless those are unknown.
+    /// Each job with its end time, if it has ended, and its rows, if they are known.
     runs: Vec<(JobId, Option<Timestamp>, Option<BTreeSet<TaskId>>)>,
 }
 
-/// A write that a job has made, or has had answered from the record.
+/// A write that a job made or replayed.
 #[derive(Debug)]
 struct RowWrite {
     job_id: JobId,
@@ -39,7 +40,7 @@ impl RowHistory {
         self.jobs.is_empty()
     }
 
-    /// Adds a job, and returns its writes in effect with their rows.
+    /// Adds a job, and returns its writes that are in effect, each with its row.
     pub(super) fn add<'a>(
         &mut self,
         other: &'a JobState,
@@ -91,7 +92,7 @@ impl RowHistory {
             .collect()
     }
 
-    /// Notes which rows a job had, and until when.
+    /// Records which rows a job had, and when it ended.
     pub(super) fn add_run(
         &mut self,
         other: &JobState,
@@ -112,7 +113,7 @@ impl RowHistory {
         ));
     }
 
-    /// Whether a job over a row was open at the time of a restore, which may have lost its writes.
+    /// Whether a job with this row was open at the time of a restore from backup, which may have lost its writes.
     pub(super) fn was_open_at(&self, row: TaskId, at: Timestamp) -> bool {
         self.runs.iter().any(|(job_id, end, rows)| {
             *job_id < JobId::new(at.0, 0)
@@ -125,7 +126,7 @@ impl RowHistory {
         self.writes.get(&row).into_iter().flatten()
     }
 
-    /// Whether the last job that wrote for a row has made or confirmed this write, and it was not undone.
+    /// Whether the last job that wrote for a row made or replayed this write, and the write was not undone.
     pub(super) fn is_latest(&self, row: TaskId, original: ToolCallId) -> bool {
         let last = self
             .of(row)
@@ -138,13 +139,13 @@ impl RowHistory {
                 .any(|write| write.original == original && Some(write.job_id) == last)
     }
 
-    /// Whether a job's result for a row is still true.
+    /// Whether a job's result for a row is still valid, because none of its writes was superseded or undone.
     pub(super) fn is_current(&self, row: TaskId, job_id: JobId) -> bool {
         self.of(row)
             .all(|write| write.job_id != job_id || self.is_latest(row, write.original))
     }
 
-    /// Returns the reason why a row's new write may repeat an earlier one.
+    /// Returns a warning if a row's new write may duplicate an earlier one.
     pub(super) fn doubt(&self, job: &JobState, row: TaskId, tool: &str) -> Option<&'static str> {
         let is_open = |write: &RowWrite| {
             write.tool == tool

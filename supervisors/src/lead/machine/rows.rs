@@ -1,4 +1,4 @@
-//! The lead of a table's rows: retries, the early pause, reuse and the end of a run.
+//! The lead's handling of a table's rows: retries, pausing on early failures, reuse, and the end of a run.
 
 use std::collections::BTreeSet;
 
@@ -21,16 +21,16 @@ use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 use crate::lead::budgeted_job::is_outage;
 
-/// Most rows in a row that fail at their provider before that counts as an outage.
+/// Maximum number of consecutive rows that may fail at their provider before that counts as an outage.
 const DEFERRED_MAX: usize = 16;
 
 impl<B: Bugs> Lead<B> {
-    /// Whether the rows of its table are being loaded.
+    /// Whether the job's table is still being loaded.
     pub(super) fn awaits_rows(&self) -> bool {
         self.inputs.is_listing_requested && self.record.job.table().is_some()
     }
 
-    /// Reopens the failed rows. Another model also starts the unfinished ones over, unless they have asked for a write.
+    /// Reopens the failed rows. With another model, unfinished rows also restart, unless they have requested a write.
     pub(super) fn retry_rows(&mut self, model: Option<&ModelName>) {
         self.record.emit(JobEvent::RowsRetried {
             model: model.cloned(),
@@ -61,7 +61,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Pauses a job whose first rows have all failed for the same reason.
+    /// Pauses the job if its first rows have all failed for the same reason.
     pub(super) fn pause_failing_rows(&mut self) {
         let job = &self.record.job;
         let limit = failures_max(job);
@@ -91,13 +91,14 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a task may take an earlier result.
+    /// Whether a task may reuse an earlier result.
     pub(super) fn may_reuse(&self, task_id: TaskId, memo: &Memo) -> bool {
         let rows = self.record.job.spec.as_ref().and_then(|spec| spec.rows.as_ref());
         rows.is_none_or(|rows| !rows.fresh && self.record.inheritance.rows.is_current(task_id, memo.job_id))
     }
 
-    /// Whether later jobs may take a task's result. A row is also run again after a failed call of a built-in tool.
+    /// Whether later jobs may reuse a task's result. A row with any failed tool call, even of a built-in tool, is not
+    /// reusable.
     pub(super) fn is_reusable(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         let mut steps = job
@@ -108,9 +109,11 @@ impl<B: Bugs> Lead<B> {
             && !steps.any(|step| matches!(step.kind, StepKind::Tool { ok: false, .. }))
     }
 
-    /// Handles a row whose requests keep failing. Returns false if the provider may be down, so that the job has to pause.
+    /// Handles a row whose model requests keep failing. Returns `false` if the provider may be down, in which case the
+    /// job must pause.
     ///
-    /// The row goes to the end of the queue, and fails if the provider has answered other rows by its next failure.
+    /// The row moves to the end of the queue. It fails if the provider has answered other rows by the time of its next
+    /// failure.
     pub(super) fn isolates_row(&mut self, task_id: TaskId, failure: &AgentFailure) -> bool {
         let job = &self.record.job;
         let is_row = job.table().is_some()
@@ -131,8 +134,8 @@ impl<B: Bugs> Lead<B> {
             .map(|task_id| root_of(job, *task_id))
             .collect();
         let has_other_work = open.any(|row| !suspects.contains(row));
-        // Without other work, the evidence is a later row's success, or more failures than a short outage explains. A batch must not block
-        // the batches after it in any case.
+        // With no other work left, the row is blamed if a later row succeeded, or if it failed more often than a short
+        // outage explains. A batch must never block the batches after it.
         let root = root_of(job, task_id);
         let mut later = rows.tasks.iter().skip_while(|row| **row != root);
         let is_overtaken = later
@@ -150,7 +153,7 @@ impl<B: Bugs> Lead<B> {
             );
             return true;
         }
-        // Each resume gets past more bad rows in a row.
+        // Each resume tolerates more consecutive bad rows.
         let in_a_row = self
             .unanswered_rows
             .values()
@@ -169,7 +172,7 @@ impl<B: Bugs> Lead<B> {
         is_deferred
     }
 
-    /// Ends a run in which all rows have ended. Its output has only their numbers.
+    /// Ends a run in which all rows have ended. The output contains only the row counts.
     pub(super) fn finish_rows(&mut self, cx: Cx) {
         let job = &self.record.job;
         let wall_ms = cx.run_ms;

@@ -1,7 +1,9 @@
-//! Sending a write, and settling one whose outcome is unknown: by its key, by its probe, or by a person.
+//! Delivery of writes, and recovery of a write with an unknown outcome through its idempotency key, its probe or a
+//! person.
 //!
-//! Invariant: a write that may have taken effect is sent again only with the same key within that key's lifetime, or after a probe
-//! has found no trace of it. That probe must start a full settling time after this lead knew the sender to be gone.
+//! Invariant: a write that may have taken effect is resent only with the same key within that key's lifetime, or after
+//! a probe found no trace of it. That probe must start a full settling time after this lead knew that the sender was
+//! gone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,37 +25,38 @@ use super::messages::{Cx, LeadStep};
 use super::record::Held;
 use super::{Bugs, Lead};
 
-/// Maximum sends and probes without an answer, per lead, before a write is in doubt.
+/// Maximum number of inconclusive sends and probes per lead before a write is in doubt.
 const TRIES_MAX: u32 = 10;
 
-/// The lower maximum that applies while a write is not sent or its resends are rejected.
+/// The lower limit that applies while a write cannot be sent or its resends are rejected.
 const UNSENT_TRIES_MAX: u32 = 5;
 
-/// Wait before the second try; it doubles with each further one.
+/// The delay before the second try. It doubles with each further try.
 const BACKOFF_MS: u64 = 250;
 
-/// Longest wait between two tries whose receiver has named none.
+/// Maximum delay between two tries, unless the receiver asks for a longer one.
 const BACKOFF_MS_MAX: u64 = 60_000;
 
-/// How long a receiver may postpone a write that has no key. A keyed write waits for its key's lifetime.
+/// Maximum total time by which a receiver may postpone a write. A write whose key has a lifetime may wait for that
+/// lifetime instead.
 const PATIENCE_MS: u64 = 3_600_000;
 
-/// Longest single wait of an agent. It asks again afterwards, so a job that pauses is not kept waiting.
+/// Maximum length of one wait by an agent. It then repeats its request, so a long backoff does not delay a pause.
 const WAIT_MS_MAX: u64 = 1000;
 
-/// This lead's progress with a task's current write. Times are milliseconds of this run.
+/// This lead's progress with a task's current write. Times are milliseconds since the start of this run.
 #[derive(Debug, Clone)]
 pub(super) struct Sending {
     call_id: ToolCallId,
-    /// The operation that its agent was ordered to perform, and when.
+    /// The operation that the agent was ordered to perform, and when.
     in_flight: Option<(WriteStep, u64)>,
     /// Whether an earlier send may have taken effect.
     is_ambiguous: bool,
     tries: u32,
     not_before: u64,
-    /// The time from which a probe that finds nothing is believed.
+    /// The earliest time at which a negative probe result is trusted.
     settled_at: u64,
-    /// When its receiver first answered "not now", and how often it has.
+    /// The time of the receiver's first request to retry later, and the number of such requests.
     postponed: Option<(u64, u32)>,
 }
 
@@ -70,18 +73,18 @@ impl Sending {
         }
     }
 
-    /// Notes that a send may have taken effect, and that its sender is gone by now.
+    /// Records that a send may have taken effect, and that its sender is now gone.
     fn lose(&mut self, cx: Cx, tool: Option<&OwnTool>) {
         let settle = tool
             .and_then(|tool| tool.probe.as_ref())
             .map_or(0, |probe| probe.settle.0);
         self.in_flight = None;
         self.is_ambiguous = true;
-        // The clock is rounded down.
+        // Add 1 ms, because the clock is rounded down.
         self.settled_at = cx.run_ms.saturating_add(settle).saturating_add(1);
     }
 
-    /// Schedules another try; false if there have been enough.
+    /// Schedules another try. Returns `false` if no tries are left.
     fn back_off(&mut self, cx: Cx, tries_max: u32) -> bool {
         let wait_ms = BACKOFF_MS << self.tries.min(TRIES_MAX);
         self.not_before = cx.run_ms + wait_ms / 2 + cx.random % (wait_ms / 2 + 1);
@@ -89,7 +92,7 @@ impl Sending {
         self.tries < tries_max
     }
 
-    /// Schedules the try that a receiver asks for; false if that would be too late.
+    /// Schedules the retry that a receiver requested. Returns `false` if that would be too late.
     fn postpone(&mut self, cx: Cx, asked: Option<Duration>, tool: Option<&OwnTool>) -> bool {
         let (since, times) = self.postponed.get_or_insert((cx.run_ms, 0));
         let backoff_ms = (BACKOFF_MS << (*times).min(TRIES_MAX)).min(BACKOFF_MS_MAX);
@@ -109,7 +112,7 @@ impl Sending {
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Prepares a write that may be sent, and orders it once that is durable.
+    /// Journals a permitted write as prepared, and orders the agent to send it once that is durable.
     pub(super) fn send(&mut self, cx: Cx, call: &Pending<'_>, edit: Option<Arc<Value>>) {
         let from = call.from;
         let call_id = call.intent.call_id;
@@ -135,10 +138,10 @@ impl<B: Bugs> Lead<B> {
         self.record.hold(Held::Send(from, order));
     }
 
-    /// Returns the order for a write whose preparation is durable, unless its agent was stopped meanwhile.
+    /// Returns the order to send a write whose preparation is durable, unless its agent was stopped in the meantime.
     pub(super) fn release_send(&mut self, from: AgentKey, order: CallOrder) -> Option<LeadStep> {
         if self.phases.works(from) && !self.stopping {
-            // The key may have become too old while the store was slow; asking again finds that out.
+            // The key may have expired while the store was slow. The agent's repeated request handles that.
             let sending = self
                 .effects
                 .deliveries
@@ -163,7 +166,7 @@ impl<B: Bugs> Lead<B> {
         None
     }
 
-    /// Whether a call has to wait before its next try. If so, its agent has been told.
+    /// Orders the agent to wait if its call is still in backoff. Returns whether it did.
     pub(super) fn is_backing_off(&mut self, cx: Cx, call: &Pending<'_>) -> bool {
         let sending = self.effects.deliveries.get(&call.from.task_id);
         let early = sending
@@ -175,8 +178,8 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// Whether a call is an unsettled write that its program has started and is still alive to report. If so, its agent has been
-    /// ordered to wait for that outcome. Nothing is sent, so nothing has to be decided.
+    /// If a call is an unsettled write that its program has started and can still report on, orders the agent to wait
+    /// for that outcome. Returns whether it did. Nothing is sent, so no policy decision is needed.
     pub(super) fn awaits_outcome(&mut self, cx: Cx, call: &Pending<'_>) -> bool {
         let key = call.intent.call_id;
         let is_started = call.intent.own_step.is_some_and(|step| step.is_started);
@@ -191,8 +194,8 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// Stops following a program's own write when the program makes a request within it. A hold that meets that request has not cut
-    /// the write off, and its agent states it again before it reports the outcome.
+    /// Stops tracking a program's own write when the program makes a nested request. A hold that blocks that request
+    /// has not aborted the write, and the agent declares the write again before it reports the outcome.
     pub(super) fn leave_enclosing_write(&mut self, task_id: TaskId) {
         let sending = self
             .effects
@@ -205,7 +208,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Continues with a write that may have taken effect.
+    /// Resumes a write that may have taken effect, by resending it, probing it or marking it as in doubt.
     pub(super) fn recover(&mut self, cx: Cx, call: &Pending<'_>) {
         let from = call.from;
         let call_id = call.intent.call_id;
@@ -215,7 +218,7 @@ impl<B: Bugs> Lead<B> {
         let is_key_current = self.is_key_current(call_id);
         let sending = self.sending(call);
         if !sending.is_ambiguous || sending.in_flight.is_some() {
-            // Its agent, or an earlier lead, died without reporting the outcome.
+            // The write's agent, or an earlier lead, died without reporting the outcome.
             sending.lose(cx, tool);
         }
         let detail = match call.effect() {
@@ -233,19 +236,19 @@ impl<B: Bugs> Lead<B> {
         self.order_by_state(from, call_id);
     }
 
-    /// Whether a resend would end within the lifetime of the call's key.
+    /// Whether a resend would finish within the lifetime of the call's idempotency key.
     fn is_key_current(&self, call_id: ToolCallId) -> bool {
         let left_ms = || {
             let entry = self.record.job.calls.get(call_id)?;
             let tool = self.roles.own_tools().tools.get(&entry.tool)?;
-            // A clock that was set back says nothing about the key's age.
+            // If the clock was set back, the key's age is unknown.
             let age_ms = self.record.now.0.checked_sub(entry.sent_at?.0)?;
             let lifetime_ms = tool.key.as_ref()?.lifetime?.0;
             lifetime_ms
                 .checked_sub(age_ms)?
                 .checked_sub(u64::from(tool.seconds_max()) * 1000)
         };
-        // The key of a program's own step has no lifetime.
+        // The key of a program's own step never expires.
         let is_own_step = |entry: &LedgerEntry| {
             entry.effect == EffectClass::IdempotentWrite
                 && !self.roles.own_tools().tools.contains_key(&entry.tool)
@@ -266,7 +269,7 @@ impl<B: Bugs> Lead<B> {
         else {
             return self.stop(from, None);
         };
-        // The next state if the call can go no further, or else the state in which it is tried again.
+        // The call's next state: either a final one, or the state from which it is retried.
         let (state, detail) = match (step, outcome) {
             (_, WriteOutcome::Done(result)) => return self.commit(from, call_id, step, result),
             (_, WriteOutcome::Blocked(failure)) => {
@@ -287,9 +290,9 @@ impl<B: Bugs> Lead<B> {
                 (CallState::Prepared, String::new())
             }
             (WriteStep::Send, WriteOutcome::NoEffect(detail)) if !is_ambiguous => (CallState::Failed, detail),
-            // Its agent states the intent again, with the question.
+            // The agent repeats its intent, together with the question.
             (WriteStep::Send, WriteOutcome::Asks(detail)) if !is_ambiguous => (CallState::Allowed, detail),
-            // A rejection, such as of the credentials, says nothing about the earlier send.
+            // A rejected resend, for example because of bad credentials, reveals nothing about the earlier send.
             (WriteStep::Send, WriteOutcome::NoEffect(detail)) => {
                 let goes_on = sending.back_off(cx, UNSENT_TRIES_MAX);
                 let detail = format!("its outcome is unknown, and a resend was rejected: {detail}");
@@ -328,7 +331,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Records that a write took effect. The event shares the frame of the step, which is durable before the agent reads it.
+    /// Records that a write took effect. The event shares the step's frame, which is durable before the agent reads the
+    /// result.
     fn commit(&mut self, from: AgentKey, call_id: ToolCallId, step: WriteStep, result: String) {
         self.effects.deliveries.remove(&from.task_id);
         let blob = Blob::new(result.clone().into_bytes());
@@ -351,7 +355,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Puts a task's unsettled writes in doubt, except one call and those that it is made within: its agent will not come back to them.
+    /// Marks a task's unsettled writes as in doubt, because its agent will not return to them. The call `except` and
+    /// the writes that enclose it are exempt.
     pub(super) fn doubt_unsettled(&mut self, task_id: TaskId, except: Option<&CallIntent>) {
         let is_current = |call_id: ToolCallId| {
             except.is_some_and(|intent| {
@@ -366,7 +371,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Puts a write in doubt that an operator has cut off or stopped between two tries, so that nothing sends it again.
+    /// Marks a write as in doubt if an operator aborted it or stopped it between two tries, so that it is not resent.
     pub(super) fn doubt_killed(&mut self, task_id: TaskId, obstacle: &Obstacle) {
         let sending = self.effects.deliveries.remove(&task_id).filter(|sending| {
             let entry = self.record.job.calls.get(sending.call_id);
@@ -382,7 +387,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Moves a call to a state without a result.
+    /// Journals a call's new state, without a result.
     pub(super) fn settle(&mut self, call_id: ToolCallId, state: CallState, detail: &str) {
         let Some(task_id) = self.record.job.calls.get(call_id).map(|entry| entry.task_id) else {
             return;
@@ -396,13 +401,13 @@ impl<B: Bugs> Lead<B> {
             by: None,
         };
         match state {
-            // The frame of the step follows at once.
+            // The step's frame follows immediately.
             CallState::Failed | CallState::Drafted => self.record.emit_buffered(event),
             _ => self.record.emit(event),
         }
     }
 
-    /// Gives an agent the order that follows from the state of its call.
+    /// Sends an agent the order that corresponds to its call's state.
     pub(super) fn order_by_state(&mut self, from: AgentKey, call_id: ToolCallId) {
         self.effects.deliveries.remove(&from.task_id);
         let order = self
@@ -414,7 +419,7 @@ impl<B: Bugs> Lead<B> {
         self.order(from, order);
     }
 
-    /// Gives an order that needs nothing to be durable.
+    /// Sends an agent an order without waiting for a sync.
     pub(super) fn order(&mut self, from: AgentKey, order: CallOrder) {
         self.record
             .at_once(LeadStep::Tell(from, AgentCommand::Call(order)));

@@ -1,4 +1,4 @@
-//! What is left of the shares that subplans have of the job's budget, and what may come back of them.
+//! The remaining budgets of subplans, and whether reservations in flight may still free some of them.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,35 +11,36 @@ use super::phases::Phases;
 use super::rounds::is_within;
 use crate::lead::budgeted_job::BudgetedJob;
 
-/// Whether a subplan has room for a step.
+/// Whether a step fits the budgets of its subplans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Room {
     Enough,
-    /// Not while other steps are under way.
+    /// The step may fit once other steps in flight have ended.
     Later,
     None(Dimension),
 }
 
-/// How many more agents a task may start; nothing where it has no share of its own. Agents that crashed or stalled
-/// count, and those whose work a larger model has taken over; an attempt that was interrupted is no fault of the task.
+/// Returns how many more agents a task may use, or `None` if its node has no such limit. Agents that crashed, stalled
+/// or were replaced by a larger model count as used. An interrupted attempt does not, because it is not the task's
+/// fault.
 pub(super) fn agents_left(job: &JobState, task_id: TaskId) -> Option<u64> {
     let share = job.node_of(task_id).and_then(|(_, node)| node.budget.agents)?;
     let lost = job.tasks.get(&task_id).map_or(0, TaskState::lost_agents);
     Some(share.saturating_sub(lost))
 }
 
-/// The budget of a job with who waits for some of it.
+/// A read-only view of a job's budget and the agents waiting for it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shares<'a> {
     pub(super) job: &'a BudgetedJob,
-    /// Agents that wait for budget, in the order in which they asked.
+    /// Reservations that are waiting for budget, in request order.
     pub(super) deferred: &'a VecDeque<(AgentKey, Reservation)>,
     pub(super) phases: &'a Phases,
 }
 
 impl Shares<'_> {
-    /// Whether a step under way holds some of what is missing, and may cost less: a worst case that is set aside for
-    /// others is no budget used up. Steps of agents that wait themselves, or are gone, give nothing back.
+    /// Whether a step in flight has reserved some of `dimension`, and may release part of its worst case when it ends.
+    /// Steps of agents that are themselves waiting, or are gone, release nothing.
     pub(super) fn may_come_back(&self, from: AgentKey, dimension: Dimension) -> bool {
         let waits =
             |agent: &AgentKey| *agent == from || self.deferred.iter().any(|(other, ..)| other == agent);
@@ -55,7 +56,8 @@ impl Shares<'_> {
         })
     }
 
-    /// Lowers a step to what its task and its subplans have left. Waiting for other steps cannot raise that.
+    /// Lowers a step's reservation to fit the remaining budgets of its task and subplans. Waiting for other steps
+    /// cannot increase those.
     pub(super) fn fit_own_shares(&self, from: AgentKey, wanted: Reservation) -> Amount {
         let ledger = &self.job.ledger;
         let held = ledger.held_by(wanted.step_id);
@@ -76,7 +78,7 @@ impl Shares<'_> {
         })
     }
 
-    /// Lowers a step to what the job has left.
+    /// Lowers a step's reservation to fit the job's remaining budget.
     pub(super) fn fit_job(&self, wanted: Reservation) -> Amount {
         let ledger = &self.job.ledger;
         let held = ledger.held_by(wanted.step_id);
@@ -84,7 +86,7 @@ impl Shares<'_> {
         wanted.amount.fit(wanted.floor, left)
     }
 
-    /// Whether every subplan of a task may start another agent.
+    /// Whether every subplan around a task may start another agent.
     pub(super) fn may_start_in_subplans(&self, key: AgentKey) -> bool {
         let (Some(plan), Some((_, node))) = (&self.job.plan, self.job.node_of(key.task_id)) else {
             return true;
@@ -95,18 +97,19 @@ impl Shares<'_> {
         })
     }
 
-    /// Whether the subplans of a task have room for a step beside the task's own open ones.
+    /// Whether a concurrent step fits the subplans' budgets together with the task's other open steps.
     pub(super) fn room_beside(&self, from: AgentKey, amount: Amount) -> bool {
         let all = amount.plus(self.job.ledger.task_reserved(from.task_id));
         self.room_in_subplan(from, StepId::beside(from.task_id, 0, 0), all) == Room::Enough
     }
 
-    /// Whether the subplans of a task have room for a step. What other agents have set aside may come back.
+    /// Checks a step against the budgets of its task's subplans. Other agents' reservations may still be released.
     pub(super) fn room_in_subplan(&self, from: AgentKey, step_id: StepId, amount: Amount) -> Room {
         let (Some(plan), Some((_, node))) = (&self.job.plan, self.job.node_of(from.task_id)) else {
             return Room::Enough;
         };
-        // While its agent was gone, others may have used the room of a step. A tool call continues, because it may have had its effect.
+        // While an agent was gone, others may have used the budget reserved for its step. A reserved tool call
+        // continues regardless, because it may already have taken effect.
         if node.within.is_none() || amount.tool_calls > 0 && self.job.ledger.covers(step_id, amount) {
             return Room::Enough;
         }
@@ -128,8 +131,8 @@ impl Shares<'_> {
         room
     }
 
-    /// What the tasks of a subplan have spent on the present work, and what is set aside for steps of agents that work
-    /// on it.
+    /// Returns the amount that a subplan's tasks have spent on their current work, and the amount reserved by its other
+    /// running agents.
     fn committed_within(&self, subplan: &str, from: AgentKey, dimension: Dimension) -> (u64, u64) {
         let Some(plan) = &self.job.plan else { return (0, 0) };
         let belongs = |task_id: &TaskId| {

@@ -1,10 +1,10 @@
-//! Stalled attempts: their task begins anew, and the next agent is told what the last one has repeated.
+//! Stalled attempts. The task restarts, and its next agent is shown what the previous one kept repeating.
 //!
-//! An agent that reads the same steps back would repeat them again, so the next attempt begins without them. It is one
-//! of the attempts that each model of a task has; after the last one the task fails, and the plan says what follows
-//! from that. The steps stay on record and count in the task's budget.
+//! An agent that replayed the same steps would stall again, so the next attempt starts without them. It counts toward
+//! the attempts that each of the task's models has. After the last one the task fails, and the plan determines what
+//! happens next. The discarded steps remain in the journal and count against the task's budget.
 //!
-//! Where a larger model can take the task over, it does so first, and the smaller one does not begin anew.
+//! If a larger model can take over the task, escalation takes precedence over a restart.
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_contracts::fault::AgentFailure;
@@ -22,26 +22,26 @@ use super::phases::{Phases, TaskPhase};
 use super::record::Record;
 use super::shares::agents_left;
 
-/// Tasks whose agents have stalled.
+/// Handles tasks whose agents have stalled.
 #[derive(Debug)]
 pub(super) struct Stalls<'a> {
     pub(super) record: &'a mut Record,
     pub(super) phases: &'a mut Phases,
-    /// Whether the lead starts agents now; else the next lead does.
+    /// Whether this lead is still starting agents. If not, the next lead retries the task.
     pub(super) starts_agents: bool,
     pub(super) planted: LeadBugs,
 }
 
 impl Stalls<'_> {
-    /// Begins the task of a stalled worker anew. False where the agent has failed in another way, or the task has used
-    /// up its attempts, its agents or its steps.
+    /// Restarts a stalled worker's task. Returns `false` if the failure is not a stall, the task has no attempts,
+    /// agents or steps left, or an irreversible write forbids a retry.
     pub(super) fn begin_anew(&mut self, from: AgentKey, failure: &AgentFailure) -> bool {
         let task_id = from.task_id;
         let job = &self.record.job;
         let lost = job.tasks.get(&task_id).map_or(0, TaskState::lost_attempts) + 1;
-        // A stalled critic is not started anew: it has no other way to judge the same work.
+        // A stalled critic is not restarted, because it would judge the same work in the same way.
         let is_stalled = failure.reason == ReasonCode::Stalled && from.kind == AgentKind::Worker;
-        // The stalled agent is one of those that are left.
+        // The remaining agents include the one that stalled.
         let may_go_on = lost < attempts_max(job)
             && !forbids_retry(job, task_id)
             && agents_left(job, task_id).is_none_or(|left| left > 1)
@@ -63,7 +63,8 @@ impl Stalls<'_> {
     }
 }
 
-/// Why a task fails. Where its steps are used up and an earlier attempt has stalled, the stall is the cause.
+/// Returns the failure to record for a task. If it ran out of steps after an earlier attempt stalled, the stall is
+/// reported as the cause.
 pub(super) fn cause(job: &JobState, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
     let task = job.tasks.get(&task_id);
     let own = task.and_then(|task| task.stalls.last()).map(String::as_str);
@@ -79,13 +80,13 @@ pub(super) fn cause(job: &JobState, task_id: TaskId, failure: AgentFailure) -> A
     }
 }
 
-/// How many attempts each model of a task has, counting those that crash or stall.
+/// Returns the number of attempts that each of a task's models has, including attempts that crash or stall.
 pub(super) fn attempts_max(job: &JobState) -> u32 {
     job.spec.as_ref().map_or(1, |spec| spec.work.attempts_max)
 }
 
-/// What the next agent of a task is told of stalled attempts; of those of smaller models only where the job has their
-/// refused work shown as well.
+/// Returns the notes on stalled attempts to show to a task's next agent. A smaller model's stall is included only if
+/// the job also shows rejected work.
 pub(super) fn reflections(task: &TaskState, routing: &RoutingSpec) -> impl Iterator<Item = Violation> {
     let before = task.stall_before().filter(|_| routing.show_failed);
     let own = task.stalls.iter().map(String::as_str);

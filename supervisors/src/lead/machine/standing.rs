@@ -1,4 +1,4 @@
-//! How the plan and its tasks stand in this lead's eyes: a reading of the journal's fold, which changes nothing.
+//! Read-only queries on the progress of the plan and its tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,26 +16,26 @@ use super::assignment::verified_node;
 use super::bugs::LeadBugs;
 use crate::lead::budgeted_job::BudgetedJob;
 
-/// How far this lead has come with a node; one that is not listed has not begun.
+/// The phase of a plan node in this lead. A node without one has not been launched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NodePhase {
-    /// Its tasks were queued, or have ended.
+    /// The node's tasks were queued, or have ended.
     Launched,
-    /// It came to nothing, because a node that it builds on did.
+    /// The node cannot run, because a dependency did not succeed.
     Broken,
 }
 
-/// The plan and its tasks, with what this lead has begun of it.
+/// A read-only view of the plan, its tasks, and the nodes that this lead has launched.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Standing<'a> {
     pub(super) job: &'a BudgetedJob,
-    /// Nodes that this lead has begun, by their position.
+    /// The phase of each plan node that this lead has started, by index.
     pub(super) nodes: &'a BTreeMap<usize, NodePhase>,
     pub(super) planted: LeadBugs,
 }
 
 impl<'a> Standing<'a> {
-    /// Whether this task's work may be taken from an earlier job: it asks a model, and a critic stands behind it.
+    /// Whether a task may reuse an earlier job's result. It must have an agent, and be reviewed or be a table row.
     pub(super) fn wants_memo(&self, task_id: TaskId) -> bool {
         let reviewed = self
             .job
@@ -45,7 +45,7 @@ impl<'a> Standing<'a> {
         reviewed && self.job.has_agent(task_id) && !self.job.has_workspace()
     }
 
-    /// Which agent an attempt begins with.
+    /// Returns the kind of agent that starts a task's next attempt.
     pub(super) fn kind_of_first(&self, task_id: TaskId) -> AgentKind {
         let node = self.job.node_of(task_id).map(|(_, node)| node);
         if node.is_none() && task_id == TaskId::planning(self.job.job_id) {
@@ -64,19 +64,19 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Whether the next worker of a task reads no body that was recorded: it has an item, and nothing was done on it.
+    /// Whether a task's next worker reads no recorded blob, because the task has an item and no steps yet.
     pub(super) fn builds_on_nothing(&self, task_id: TaskId) -> bool {
         let task = self.job.tasks.get(&task_id);
         task.is_some_and(|task| task.item.is_some() && task.steps.is_empty())
     }
 
-    /// Whether every task of the plan has ended, on the ground that is there now.
+    /// Whether every task of the plan has ended and none is outdated.
     pub(super) fn is_complete(&self) -> bool {
         let mut nodes = self.job.nodes.iter().enumerate();
         self.job.plan.is_some() && nodes.all(|(index, node)| node.is_complete() && !self.is_outdated(index))
     }
 
-    /// The first node that did not end well.
+    /// Returns the first node that has not succeeded.
     pub(super) fn first_unsound(&self) -> Option<usize> {
         (0..self.job.nodes.len()).find(|index| !self.node_is_sound(*index))
     }
@@ -90,8 +90,8 @@ impl<'a> Standing<'a> {
         open.map(|(task_id, _)| *task_id).collect()
     }
 
-    /// The output of the last node that no other node builds on. Where that was skipped, it is what the node would have been
-    /// given: the last that was made on the way there.
+    /// Returns the output of the plan's last node. If that node was skipped, returns the last output produced on the
+    /// way to it.
     pub(super) fn final_output(&self) -> Option<Digest> {
         let last = self.last_node()?;
         let mut open = vec![last];
@@ -102,7 +102,7 @@ impl<'a> Standing<'a> {
                 [] if self.job.nodes[index].is_skipped() => {
                     let mut deps = self.dep_indexes(index);
                     deps.retain(|dep| seen.insert(*dep));
-                    // What its condition looks at is a verdict more often than a result, and is looked at last.
+                    // The output that the condition tests is more often a verdict than a result, so try it last.
                     let of = self.plan_node(index)?.when.as_ref();
                     let of = of.and_then(|when| self.job.node_index(&when.of));
                     deps.sort_by_key(|dep| Some(*dep) != of);
@@ -114,7 +114,7 @@ impl<'a> Standing<'a> {
         None
     }
 
-    /// The last node that no other node builds on, among those with which the job goes on.
+    /// Returns the last top-level node that is not dropped and that no other such node depends on.
     pub(super) fn last_node(&self) -> Option<usize> {
         let plan = self.job.plan.as_ref()?;
         let needed = |(index, node): &(usize, &Arc<PlanNode>)| {
@@ -126,7 +126,7 @@ impl<'a> Standing<'a> {
         last.map(|(index, _)| *index)
     }
 
-    /// Returns the node that makes the job's result: the last one, or the one that it checks.
+    /// Returns the node that produces the job's result: the last node, or the one that it checks.
     pub(super) fn result_node(&self) -> Option<usize> {
         let last = self.last_node()?;
         match self.plan_node(last)?.kind {
@@ -135,7 +135,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Returns the task that combines the others' work into the result, if it alone caused the job to fail.
+    /// Returns the `reduce` task that writes the job's result, if it alone caused the job to fail.
     pub(super) fn failed_writer(&self) -> Option<TaskId> {
         let index = self.result_node()?;
         let mut unsound = (0..self.job.nodes.len()).filter(|other| !self.node_is_sound(*other));
@@ -152,9 +152,9 @@ impl<'a> Standing<'a> {
         (is_writer && is_only_cause && task.status == TaskStatus::Failed && !lacked_input).then_some(task_id)
     }
 
-    /// The node with which it began that a node did not end well.
+    /// Returns the node in which a node's failure originated.
     pub(super) fn cause_of(&self, mut index: usize) -> usize {
-        // Deps form no cycle.
+        // This terminates, because dependencies are acyclic.
         loop {
             let deps = self.dep_indexes(index);
             match deps.into_iter().find(|dep| !self.node_is_sound(*dep)) {
@@ -164,7 +164,8 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Why a node did not end well, for a model: without ids, so that jobs of the same content ask the same.
+    /// Describes a node's failure for a model. IDs are omitted, so that jobs with the same content send the same
+    /// prompts.
     pub(super) fn failure_in_words(&self, index: usize) -> String {
         let tasks = self.job.nodes[index].tasks.iter();
         let mut details = tasks.filter_map(|task_id| self.job.tasks.get(task_id)?.detail.as_deref());
@@ -172,7 +173,7 @@ impl<'a> Standing<'a> {
         format!("{} (`{name}`)", details.next().unwrap_or("it has failed"))
     }
 
-    /// Why a node did not end well.
+    /// Returns the reason and detail of a node's first failed task.
     pub(super) fn first_failure(&self, index: usize) -> (ReasonCode, String) {
         let failed = self.job.nodes[index].tasks.iter().find_map(|task_id| {
             let task = self.job.tasks.get(task_id)?;
@@ -184,19 +185,19 @@ impl<'a> Standing<'a> {
         });
         let name = self.plan_node(index).map_or("?", |node| node.id.as_str());
         match failed {
-            // The task's own words come first: a provider's failure begins with its code.
+            // The task's detail comes first, because a provider failure must start with its error code.
             Some((task_id, reason, detail)) => (reason, format!("{detail} ({task_id} of `{name}`)")),
             None => (ReasonCode::DependencyFailed, format!("`{name}` could not start")),
         }
     }
 
-    /// Whether a node has ended in a way that its dependants can build on.
+    /// Whether a node has ended in a way that allows its dependents to run.
     pub(super) fn node_is_sound(&self, index: usize) -> bool {
         let (Some(state), Some(node)) = (self.job.nodes.get(index), self.plan_node(index)) else {
             return false;
         };
         if node.part.is_some() {
-            // Its owner or its parent decides what its failure means.
+            // The ensemble node or parent task decides what this node's failure means.
             return state.is_complete();
         }
         let own = state.failed == 0 || (node.optional && state.succeeded > 0);
@@ -223,18 +224,18 @@ impl<'a> Standing<'a> {
         deps.iter().filter_map(|dep| self.job.node_index(dep)).collect()
     }
 
-    /// Whether a node has ended in this lead's eyes, on the ground that is there now.
+    /// Whether a node was launched by this lead, has ended, and is not outdated.
     pub(super) fn stands(&self, index: usize) -> bool {
         let node = &self.job.nodes[index];
         self.has_launched(index) && node.is_complete() && !self.is_outdated(index)
     }
 
-    /// Whether a node's work was made for other ground than there is now.
+    /// Whether a node's inputs have changed since its work was done.
     pub(super) fn is_outdated(&self, index: usize) -> bool {
         self.job.nodes[index].is_outdated() && !self.planted.keeps_outdated
     }
 
-    /// The items of a map's tasks that are needed.
+    /// Returns the items of a `map` node's existing tasks, except the skipped ones.
     pub(super) fn items_before(&self, index: usize) -> Vec<Arc<Item>> {
         let tasks = self.job.nodes[index].tasks.iter();
         let tasks = tasks.filter_map(|task_id| self.job.tasks.get(task_id));
@@ -252,8 +253,8 @@ impl<'a> Standing<'a> {
         self.job.nodes[index].tasks.iter().filter(open).copied().collect()
     }
 
-    /// Why an earlier lead's planning came to nothing, if it did, after this many proposals: a task that has ended is not
-    /// begun again, and no further proposal is asked for.
+    /// Returns why an earlier lead's planning failed, if it did, given the number of rejected proposals. In that case
+    /// the planning task is not restarted, and no further proposal is requested.
     pub(super) fn planning_failure(&self, proposals: u32) -> Option<String> {
         if proposals >= PROPOSALS_MAX {
             return self.job.refused.last().map(|reasons| reasons.join("; "));
@@ -263,18 +264,18 @@ impl<'a> Standing<'a> {
         Some(format!("the planner ended with {reason}"))
     }
 
-    /// How many proposals of this job may be refused: as many again for each time that the plan is changed.
+    /// Returns the maximum number of rejected proposals. Each repair of the plan adds the same allowance again.
     pub(super) fn proposals_max(&self) -> u32 {
         let planning = self.job.tasks.get(&TaskId::planning(self.job.job_id));
         PROPOSALS_MAX * (1 + planning.map_or(0, |task| task.base().times))
     }
 
-    /// Number of the next plan. Folds that older versions have kept do not count the first one.
+    /// Returns the next plan version. Snapshots written by older versions do not count the first plan.
     pub(super) fn next_version(&self) -> u32 {
         self.job.plan_version.max(1) + 1
     }
 
-    /// What went wrong with the plan, for the planner that changes it.
+    /// Describes the plan's failures for the planner that repairs it.
     pub(super) fn failures(&self) -> Vec<String> {
         let failed = (0..self.job.nodes.len()).filter(|index| {
             let deps = self.dep_indexes(*index);
@@ -283,7 +284,7 @@ impl<'a> Standing<'a> {
         failed.map(|index| self.failure_in_words(index)).collect()
     }
 
-    /// The plan as it holds now.
+    /// Returns the current plan, without dropped nodes.
     pub(super) fn plan_in_force(&self) -> Option<Plan> {
         let plan = self.job.plan.as_ref()?;
         let nodes = plan.nodes.iter().zip(&self.job.nodes);
@@ -295,7 +296,7 @@ impl<'a> Standing<'a> {
         Some(planner::collapse(&needed))
     }
 
-    /// What must change so that the plan is this one.
+    /// Returns the patch that turns the current plan into `wanted`.
     pub(super) fn difference(&self, wanted: &Plan, version: u32) -> PlanPatch {
         let known = self
             .job
@@ -343,7 +344,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Documents that were read and are not listed as they were.
+    /// Returns the documents that were read and have since changed or disappeared, unless they are already excluded.
     pub(super) fn changed_since(&self, listed: &[Arc<Item>]) -> Vec<String> {
         let listed: BTreeMap<&str, Digest> = listed
             .iter()
@@ -383,8 +384,8 @@ impl<'a> Standing<'a> {
         task.is_some_and(|task| task.status == TaskStatus::Failed)
     }
 
-    /// Whether a node, or any that it builds on however far back, was made for other ground than there is now. What is
-    /// outdated is marked one step at a time, as each node is done again.
+    /// Whether a node or any of its transitive dependencies is outdated. The flag itself propagates only one step at a
+    /// time, as each node is redone.
     pub(super) fn rests_on_outdated(&self, index: usize) -> bool {
         let mut seen = BTreeSet::from([index]);
         let mut open = vec![index];

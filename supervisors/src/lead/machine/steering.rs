@@ -1,6 +1,8 @@
-//! Nodes with `width` or `debate`: adding their attempts and statements to the plan, and ending them with a selection.
+//! Ensemble nodes, which have `width` or `debate`: adding their attempts and statements to the plan, and selecting a
+//! result.
 //!
-//! Nothing is kept between moves. Each follows from the node's members as the journal has them, so a later lead continues alike.
+//! No state is retained between moves. Each move is derived from the members' journaled states, so a later lead
+//! continues in the same way.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,27 +22,27 @@ use super::reading::{Answers, Compared, Found, Reading, ReadingPhase};
 use super::standing::NodePhase;
 use super::{Bugs, Lead};
 
-/// How long the model call of a cancelled attempt may continue by default.
+/// The default time for which a cancelled attempt's model call may continue.
 const GRACE_MS: u64 = 30_000;
 
-/// An attempt, a statement or a judge.
+/// A member of an ensemble: an attempt, a statement or a judge.
 struct Member {
     index: usize,
     task_id: TaskId,
     node: Arc<PlanNode>,
     state: Attempt,
-    /// The number that it has selected, if it is a judge that selects.
+    /// The number of the answer that this member selected, if it is a selecting judge.
     choice: Option<u32>,
     tokens: u64,
 }
 
-/// A shaped node with its members.
+/// An ensemble node with its members.
 struct Shaped<'a> {
     index: usize,
     node: &'a PlanNode,
     members: Vec<Member>,
     judge: Option<Member>,
-    /// The distinct answers, if the node keeps all.
+    /// The distinct answers, if the node's result is all of them.
     distinct: Option<Blob>,
 }
 
@@ -49,7 +51,7 @@ impl Shaped<'_> {
         self.members.iter().map(|member| member.state).collect()
     }
 
-    /// Returns the groups of equal answers that count: of a debate, those of the last round that has any.
+    /// Groups the members by identical answers. For a debate, only the last round that has any answers is used.
     fn groups(&self) -> Vec<Vec<&Member>> {
         let round = self
             .node
@@ -86,7 +88,7 @@ impl Shaped<'_> {
         }
     }
 
-    /// Returns the member that an ended judge has decided for, and why.
+    /// Returns the member that a finished judge chose, and the reason.
     fn verdict<'a>(&'a self, judge: &'a Member, selects: bool) -> Option<(&'a Member, String)> {
         let has_answered = |member: &&Member| matches!(member.state, Attempt::Answered { .. });
         if !selects && has_answered(&judge) {
@@ -111,7 +113,7 @@ impl Shaped<'_> {
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Whether a node is shaped and open, and everything that it builds on has succeeded.
+    /// Whether a node is an unfinished ensemble whose dependencies have all succeeded.
     pub(super) fn is_steered(&self, index: usize) -> bool {
         let standing = self.standing();
         let Some(node) = standing.plan_node(index).filter(|node| node.is_shaped()) else {
@@ -128,7 +130,7 @@ impl<B: Bugs> Lead<B> {
             && standing.dep_indexes(index).into_iter().all(is_ready)
     }
 
-    /// Whether a node is shaped, and something that it builds on, other than a member, is being redone.
+    /// Whether a node is an ensemble with a dependency, other than a member, that is being redone.
     pub(super) fn awaits_new_input(&self, index: usize) -> bool {
         let standing = self.standing();
         let is_input = |dep: usize| standing.plan_node(dep).is_some_and(|dep| dep.part.is_none());
@@ -139,7 +141,7 @@ impl<B: Bugs> Lead<B> {
                 .any(|dep| is_input(dep) && !standing.stands(dep))
     }
 
-    /// Makes the next move of a shaped node; false if it waits.
+    /// Makes an ensemble node's next move. Returns `false` if it must wait.
     pub(super) fn steer(&mut self, index: usize, node: &PlanNode) -> bool {
         let indexes = members(&self.record.job, &node.id);
         let is_skipped =
@@ -194,7 +196,7 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// Returns the node with the states of its members, once their answers have been read.
+    /// Returns the node with its members' states, or `None` until their answers have been compared.
     fn shaped<'a>(&mut self, index: usize, node: &'a PlanNode, indexes: &[usize]) -> Option<Shaped<'a>> {
         let has_answer = |member: &&usize| {
             self.standing().stands(**member) && !self.record.job.outputs_of(**member).is_empty()
@@ -233,7 +235,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Returns the comparison of these members' answers, or asks for it.
+    /// Returns the comparison of these members' answers, or requests it and returns `None`.
     fn compared(&mut self, index: usize, node: &PlanNode, answered: &[usize]) -> Option<Compared> {
         if answered.is_empty() {
             return Some(Compared::default());
@@ -262,7 +264,7 @@ impl<B: Bugs> Lead<B> {
             answers,
         };
         let found = self.found_for(reading.clone())?;
-        // The node is looked at whenever any task ends.
+        // Cache the result, because the node is checked whenever any task ends.
         self.inputs
             .queries
             .insert(index, ReadingPhase::Done(reading, found.clone()));
@@ -326,7 +328,7 @@ impl<B: Bugs> Lead<B> {
         self.add_members(node, added, reason);
     }
 
-    /// Returns a node that does the owner's work in this role, after these peers.
+    /// Builds the plan node for a member that does `owner`'s work in `role`, after `peers`.
     fn member(&self, owner: &PlanNode, role: Option<&str>, part: Part, peers: &[String]) -> PlanNode {
         let name = match &part {
             Part::Attempt { number, .. } => format!("try{number}"),
@@ -395,7 +397,8 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Ends the node with a member's answer, or else with all distinct ones, and cancels the members that are still open.
+    /// Completes the node with the winner's answer, or else with all distinct answers, and cancels the unfinished
+    /// members.
     fn select(&mut self, shaped: &Shaped<'_>, winner: Option<&Member>, why: String) {
         let open = shaped
             .members
@@ -431,7 +434,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Fails the node for the reason of its first failed member.
+    /// Fails the node with the reason of its first failed member.
     fn fail_shaped(&mut self, shaped: &Shaped<'_>) {
         let first = shaped
             .members

@@ -1,7 +1,7 @@
-//! Restarts by the strategy of a role with `supervise`, and of the blackboard.
+//! OTP-style restarts of the blackboard, and of the subtasks (members) of a role with `supervise`.
 //!
-//! A group restarts in one frame, which it cannot while one of its members writes. A fault that has to wait is journaled as a retry, from
-//! which the next lead learns that the restart is still due.
+//! A group restarts in a single frame, which is not possible while one of its members has a write in flight. A fault
+//! that must wait is journaled as a retry, so the next lead knows that the restart is still due.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,18 +23,18 @@ use super::phases::TaskPhase;
 use super::restart_group::RestartGroup;
 use super::{Bugs, Lead, LeadStep};
 
-/// The default wait before a member's second restart.
+/// The default backoff before a member's second restart.
 const BACKOFF_MS: u64 = 1000;
 
-/// A member that fails slowly never reaches the limit of a period, and each attempt costs money. So its restarts in all are limited
-/// too: to this many times that limit, or to the minimum.
+/// A member that fails slowly never reaches the per-window restart limit, yet each attempt costs money. Its total
+/// restarts are therefore capped at this multiple of that limit, but at no less than `RESTARTS_IN_ALL_MIN`.
 const PERIODS_MAX: u32 = 4;
 const RESTARTS_IN_ALL_MIN: u32 = 20;
 
-/// The restarts of a blackboard that a job allows within a minute.
+/// Maximum number of blackboard restarts per minute.
 const BLACKBOARD_RESTARTS_MAX: u32 = 3;
 
-/// The crash or failure of a member.
+/// A member's crash or failure.
 #[derive(Debug, Clone)]
 struct Fault {
     member: TaskId,
@@ -42,27 +42,27 @@ struct Fault {
     detail: String,
 }
 
-/// The supervisors that a lead runs. They end with it, as a supervisor's count of restarts does in OTP.
+/// The state of a lead's supervisors. It is lost with the lead, like a supervisor's restart count in OTP.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Supervisors {
-    /// By the task that has delegated the members.
+    /// The restart groups, keyed by the task that delegated their members.
     teams: BTreeMap<TaskId, RestartGroup<TaskId>>,
-    /// The faults whose groups still write.
+    /// Faults that are waiting for their group's writes to settle.
     pending: Vec<Fault>,
     blackboard: Option<RestartGroup<&'static str>>,
-    /// The number of versions that tasks had posted when the blackboard last crashed.
+    /// The number of artifact versions that had been posted when the blackboard last crashed.
     versions_at_crash: usize,
-    /// The reason why the job fails once its children have ended.
+    /// If set, the job fails with this reason once its child jobs have ended.
     pub(super) fatal: Option<String>,
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Returns how a task supervises its members, if its role has chosen.
+    /// Returns the supervision settings of a task's role, if it has any.
     pub(crate) fn supervision_by(&self, task_id: TaskId) -> Option<Supervision> {
         self.roles.bundle().supervision(&self.role_of(task_id)?.name)
     }
 
-    /// Returns the task that supervises a member by its own strategy.
+    /// Returns a member's supervising task and its settings, if that task's role has `supervise`.
     pub(super) fn supervisor_of(&self, member: TaskId) -> Option<(TaskId, Supervision)> {
         let parent = self.record.job.parent_of(member)?;
         let supervision = self.supervision_by(parent)?;
@@ -70,7 +70,7 @@ impl<B: Bugs> Lead<B> {
             .then_some((parent, supervision))
     }
 
-    /// Whether a task is the work of a child job whose parent restarts it by its own strategy.
+    /// Whether a task is the root task of a child job that the parent job supervises.
     pub(super) fn is_supervised_by_parent_job(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         let role = job.parent().and_then(|parent| parent.above.first());
@@ -78,7 +78,7 @@ impl<B: Bugs> Lead<B> {
             && job.parent_of(task_id).is_none()
     }
 
-    /// Hands a member's crash or failure to its supervisor.
+    /// Reports a member's crash or failure to its supervisor.
     pub(super) fn report_fault(&mut self, member: TaskId, reason: ReasonCode, detail: String) {
         let cause = detail.clone();
         self.supervisors.pending.retain(|fault| fault.member != member);
@@ -98,7 +98,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Takes over the faults that an earlier lead has journaled and not settled.
+    /// Restores the faults that an earlier lead journaled but did not handle.
     pub(super) fn take_up_faults(&mut self) {
         let job = &self.record.job;
         let members = job
@@ -113,7 +113,8 @@ impl<B: Bugs> Lead<B> {
         self.supervisors.pending = faults.collect();
     }
 
-    /// Whether a member has crashed or failed, and waits for its group. One whose write is in flight has to run, to settle it.
+    /// Whether a failed member is waiting for its group to restart. A member with a write in flight must run instead,
+    /// to settle that write.
     pub(super) fn awaits_group(&self, member: TaskId) -> bool {
         self.supervisors
             .pending
@@ -122,7 +123,7 @@ impl<B: Bugs> Lead<B> {
             && !self.has_open_write(member)
     }
 
-    /// Whether a task belongs to a team that restarts as soon as its writes in flight have ended.
+    /// Whether a task belongs to a team that will restart once its writes in flight have ended.
     pub(super) fn awaits_restart(&self, task_id: TaskId) -> bool {
         let job = &self.record.job;
         let mut parents = self
@@ -136,7 +137,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Restarts or escalates for each fault whose group has no write open.
+    /// Handles each pending fault whose group has no unsettled write, by restarting or escalating.
     pub(super) fn settle_faults(&mut self) {
         for fault in std::mem::take(&mut self.supervisors.pending) {
             if !self.settle_fault(&fault) {
@@ -145,7 +146,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns false if the fault has to wait for a write.
+    /// Handles one fault. Returns `false` if it must wait for a write.
     fn settle_fault(&mut self, fault: &Fault) -> bool {
         let Some((parent, supervision)) = self.supervisor_of(fault.member) else {
             return true;
@@ -211,7 +212,7 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
-    /// Journals the cause of a member's restart, unless that is done already.
+    /// Journals the cause of a member's restart, unless it is already journaled.
     fn journal_fault(&mut self, member: TaskId, cause: &str) {
         if !self.record.job.retried.contains(&member) {
             self.journal_restart(member, cause.to_owned());
@@ -227,7 +228,7 @@ impl<B: Bugs> Lead<B> {
         });
     }
 
-    /// Has a task start without its earlier steps.
+    /// Restarts a task from scratch, without its earlier steps, after `wait_ms`.
     pub(super) fn start_over(&mut self, task_id: TaskId, wait_ms: u64) {
         self.reopening().reopen(task_id, None);
         self.supervisors.teams.remove(&task_id);
@@ -240,7 +241,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Fails a member and its supervisor, whose other members are then cancelled.
+    /// Fails a member and its supervising task, whose other members are then cancelled.
     fn escalate(&mut self, parent: TaskId, fault: &Fault, why: &str) {
         self.dismiss(fault.member);
         self.record_failure(fault.member, fault.reason, fault.detail.clone());
@@ -253,7 +254,7 @@ impl<B: Bugs> Lead<B> {
         self.fail(parent, fault.reason, detail);
     }
 
-    /// Returns the unfinished subtasks for which a task waits, in the order of their delegation.
+    /// Returns the unfinished subtasks that a task is waiting for, in delegation order.
     fn open_members(&self, parent: TaskId) -> Vec<TaskId> {
         let job = &self.record.job;
         let waits = open_waits(job).filter(|wait| wait.task_id == parent);
@@ -267,7 +268,8 @@ impl<B: Bugs> Lead<B> {
             .collect()
     }
 
-    /// Whether a write of a member or its subtasks is in flight or in doubt. In a child job, the parent makes the writes.
+    /// Whether a member or its subtasks have a write in flight or in doubt. In a child job, this includes writes
+    /// relayed to the parent.
     fn has_unsettled_write(&self, member: TaskId) -> bool {
         let job = &self.record.job;
         let awaits_parent = open_waits(job).any(|wait| {
@@ -294,11 +296,12 @@ impl<B: Bugs> Lead<B> {
         self.record.job.node_of(task_id).map_or("", |(_, node)| &node.id)
     }
 
-    /// Restarts the blackboard from the journal. If it keeps crashing, the job fails.
+    /// Restarts the blackboard from the journal. The job fails if it keeps crashing.
     pub(super) fn on_blackboard_ended(&mut self) {
         let blackboard = self.blackboard();
         self.record.hold(blackboard);
-        // A blackboard that takes versions between its crashes still lets the job end.
+        // Reset the restart count if new versions were posted since the last crash, because the job is still making
+        // progress.
         let versions = self
             .record
             .job
@@ -331,7 +334,7 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Returns the wait of a member that was restarted this often before.
+/// Returns the backoff for a member that was restarted `earlier` times before.
 fn backoff_ms(supervision: Supervision, earlier: u32) -> u64 {
     let (first, doublings) = match supervision.backoff {
         Some(first) => (first.0, earlier),

@@ -19,14 +19,14 @@ use super::shares::agents_left;
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
-    /// Begins with what the journal leaves to do.
+    /// Starts or resumes the work that remains according to the journal.
     pub(super) fn take_up(&mut self) {
         if self.record.job.compensation.is_some() {
             return;
         }
         self.take_up_faults();
         if self.record.job.table().is_some() {
-            // No row starts until the rows are loaded, with the writes that other jobs have made for them.
+            // No row starts until the rows, and other jobs' writes for them, are loaded.
             self.inputs.retries_unread = self.record.job.retry_due;
             return self.ask_for_listing();
         }
@@ -47,8 +47,9 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Goes on, as a later lead would, with a job that was about to pause over a provider: while its last calls ended, one was
-    /// answered. Each time takes work that was handed in, so this ends. A job whose time was up meanwhile pauses.
+    /// Cancels a pause for a provider outage if work was submitted while the last calls were finishing, and resumes as
+    /// a new lead would. Each such resume requires new work, so this cannot loop. A job whose wall time ran out
+    /// meanwhile still pauses.
     pub(super) fn go_on_after_outage(&mut self) {
         let is_over =
             matches!(&self.state, LeadState::Closing(closing) if closing.is_outage()) && self.gets_on;
@@ -61,7 +62,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Gives free workers to waiting tasks.
+    /// Assigns free worker slots to queued tasks.
     pub(super) fn start_ready(&mut self) {
         let agents_max = self.record.agents_max();
         while self.state == LeadState::Working && self.phases.busy() < agents_max && !self.awaits_rows() {
@@ -88,7 +89,7 @@ impl<B: Bugs> Lead<B> {
                 self.children.queue.push_back(task_id);
                 continue;
             }
-            // Earlier work of the same kind has changed another artifact.
+            // A proposal is never reused, because the earlier one changed a different artifact.
             let wants_memo = self.standing().wants_memo(task_id) && !self.owners.contains_key(&task_id);
             if wants_memo && !self.looked_up.contains_key(&task_id) {
                 self.phases.enter(task_id, TaskPhase::LookingUp);
@@ -109,7 +110,7 @@ impl<B: Bugs> Lead<B> {
         }
         self.looked_up.insert(task_id, key);
         let task = self.record.job.tasks.get(&task_id);
-        // Work that was called wrong would be found again; what is done now takes its place.
+        // The lookup would find the work that a person rejected. The new work replaces it.
         let untouched = task
             .is_some_and(|task| !task.has_begun() && !task.own_reviews().iter().any(Review::is_by_person));
         match memo.filter(|memo| untouched && self.may_reuse(task_id, memo)) {
@@ -132,7 +133,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Fails a task and gives its reservations back, unless its supervisor restarts it.
+    /// Fails a task, unless its supervisor restarts it, and releases its reservations.
     pub(super) fn fail(&mut self, task_id: TaskId, reason: ReasonCode, detail: String) {
         self.record.release_all(task_id);
         if is_restartable(reason, &detail)
@@ -164,10 +165,10 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn succeed(&mut self, task_id: TaskId, output: Option<Digest>) {
-        // A critic that died while it asked may have left a reservation that its successor had no use for.
+        // A critic that crashed during a call may have left a reservation that its successor did not use.
         self.record.release_all(task_id);
         let memo = self.looked_up.get_mut(&task_id).and_then(Option::take);
-        // Other jobs would take it for work that had all that it needs.
+        // Other jobs must not reuse degraded, drafted or flawed work as if it were complete.
         let memo =
             memo.filter(|_| !self.record.had_less(task_id) && !self.is_draft() && self.is_reusable(task_id));
         self.record.propose(task_id, None);

@@ -1,7 +1,7 @@
-//! Stores the extracted texts of the listed documents as artifacts, before the listing is used.
+//! Stores the extracted texts of the listed documents as artifacts before the listing is used.
 //!
-//! Texts are loaded in batches, each after the previous one is durable, so the lead holds one batch at most. No task owns
-//! them: they are in no result and in no task's inputs.
+//! Texts are loaded in batches, each after the previous one is durable, so the lead holds at most one batch. No task
+//! owns them, so they appear in no result and in no task's inputs.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use super::listing::Listed;
 use super::messages::LeadStep;
 use super::{Bugs, Lead};
 
-/// Most texts in one frame.
+/// Maximum number of texts in one frame.
 const BATCH_TEXTS_MAX: usize = 256;
 
-/// Bytes after which no further text joins a batch.
+/// A batch is closed once it reaches this size.
 const BATCH_BYTES: u64 = 4 * 1024 * 1024;
 
 impl<B: Bugs> Lead<B> {
-    /// Requests the next batch of a listing's texts, or uses the listing once all of them are stored.
+    /// Requests the next batch of a listing's texts, or applies the listing once they are all stored.
     pub(super) fn store_texts(&mut self, mut listed: Listed) {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -69,7 +69,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether the job's agents list the inputs themselves. After a resume they see the documents as they are then.
+    /// Whether the job's agents list the inputs themselves. After a resume, they see the documents' current state.
     pub(super) fn agents_list_inputs(&self) -> bool {
         let job = &self.record.job;
         let has_inputs = job.spec.as_ref().is_some_and(|spec| !spec.inputs.is_empty());

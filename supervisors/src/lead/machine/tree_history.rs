@@ -1,4 +1,5 @@
-//! The writes of a task and all its subtasks as one ordered history, so that a team writes as a single agent would.
+//! Treats the writes of a task and all its subtasks as one ordered history, so that a team's writes are deduplicated
+//! like a single agent's.
 
 use anthill_actors::worker::DoneWrite;
 use anthill_contracts::id::TaskId;
@@ -14,18 +15,18 @@ use super::parts::{calls_below, is_unsettled, lineage, root_of};
 use super::relays::callers;
 use super::{Bugs, Lead};
 
-/// The work that a step belongs to, as seen from a running task of the same tree.
+/// The relation of a step to a running task in the same subtask tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Relation {
-    /// Work that came before the task, or that it has done or delegated itself.
+    /// Work that came before the task, or that the task itself did or delegated.
     Preceding,
     /// Work that may overlap with the task.
     Parallel,
-    /// An earlier round of a model, which still remembers it.
+    /// An earlier round of a model, which is still in that model's conversation.
     EarlierRound,
-    /// An attempt that was given up, and that the task may be redoing.
+    /// An abandoned attempt, which the task may be redoing.
     Abandoned,
-    /// One of the task's own subtasks, which has failed.
+    /// A failed subtask of the task itself.
     FailedBelow,
 }
 
@@ -36,7 +37,7 @@ impl Relation {
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Relates the step `seq` of `author` to a task, by where their lineages meet.
+    /// Classifies the step `seq` of `author` relative to a task, based on their closest common ancestor.
     fn relation(&self, task_id: TaskId, author: TaskId, seq: u32) -> Relation {
         let job = &*self.record.job;
         let Some(common) =
@@ -78,7 +79,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Relates two relay tasks of one child job, of whose callers the parent knows only the lineages and runs.
+    /// Classifies two relay tasks of the same child job. The parent knows only their callers' ancestors and runs.
     fn relation_in_child(&self, relay: TaskId, author: TaskId) -> Option<Relation> {
         let job = &*self.record.job;
         let (depth, is_same_run) = callers(job, relay)
@@ -100,7 +101,7 @@ impl<B: Bugs> Lead<B> {
 
     fn relation_of(&self, task_id: TaskId, entry: &LedgerEntry) -> Relation {
         match self.relation(task_id, entry.task_id, entry.seq) {
-            // Its task has started over between the write and its step.
+            // The write's task restarted between the write and its step.
             Relation::Preceding
                 if entry.is_earlier
                     && lineage(&self.record.job, task_id).any(|above| above == entry.task_id) =>
@@ -111,7 +112,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the writes that the current work of a task's tree has made or replayed, oldest first.
+    /// Returns the writes that the current work of a task's tree made or replayed, oldest first.
     fn current_writes(&self, task_id: TaskId) -> Vec<(&LedgerEntry, Relation)> {
         let job = &*self.record.job;
         let writes = calls_below(job, root_of(job, task_id))
@@ -124,8 +125,8 @@ impl<B: Bugs> Lead<B> {
         writes
     }
 
-    /// Whether another task's write no longer answers an equal call: the current work has made or replayed it, and either a different
-    /// write has followed or the tool is repeatable.
+    /// Whether another task's write may no longer be replayed for an identical call. That is the case if the current
+    /// work has made or replayed it, and either a different write followed or the tool is repeatable.
     pub(super) fn is_superseded(&self, task_id: TaskId, write: &LedgerEntry) -> bool {
         let current = self.current_writes(task_id);
         let is_same = |entry: &LedgerEntry| entry.replays.unwrap_or(entry.call_id) == write.call_id;
@@ -135,7 +136,7 @@ impl<B: Bugs> Lead<B> {
         else {
             return false;
         };
-        // Parallel tasks have no order, so only another call of the same tool can have reversed their write.
+        // Parallel tasks are unordered, so only another call of the same tool can have reversed their write.
         let follows = |(entry, relation): &(&LedgerEntry, Relation)| {
             *relation == Relation::Preceding
                 && !is_same(entry)
@@ -158,7 +159,8 @@ impl<B: Bugs> Lead<B> {
             || current[last + 1..].iter().any(follows)
     }
 
-    /// Returns the reason why a new write may repeat, in other words, one that another task made in an abandoned attempt.
+    /// Returns a warning if a new write may be a reworded duplicate of one that another task made in an abandoned
+    /// attempt.
     pub(super) fn doubt_in_tree(&self, call: &Pending<'_>) -> Option<&'static str> {
         let job = &*self.record.job;
         let task_id = call.from.task_id;
@@ -173,14 +175,14 @@ impl<B: Bugs> Lead<B> {
                     )
             })
             .peekable();
-        // A program repeats its arguments exactly.
+        // Only a model rewords a call. A program repeats its arguments exactly.
         abandoned
             .peek()
             .filter(|_| lineage(job, task_id).any(|above| self.is_model(above)))?;
         let current = self.current_writes(task_id);
         abandoned
             .any(|write| {
-                // Without a restart, the team is more likely to be going on with other work, so a person is asked once.
+                // If the team did not restart, it has probably moved on to other work, so a person is asked only once.
                 let has_failed = lineage(job, write.task_id)
                     .any(|above| job.tasks[&above].status == TaskStatus::Failed)
                     && lineage(job, write.task_id)
@@ -205,7 +207,8 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// The same in a child job, whose writes are in its parent's ledger and in its own steps.
+    /// Like [`Self::abandoned_writes`], but for a child job, whose writes are only in its parent's ledger and its own
+    /// steps.
     pub(super) fn abandoned_relayed_writes(&self, task_id: TaskId) -> impl Iterator<Item = DoneWrite> {
         let job = &*self.record.job;
         let writers = job.waits.relayed_writes.keys().filter(|_| !self.roles.is_v1());

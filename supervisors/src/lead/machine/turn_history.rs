@@ -1,6 +1,7 @@
-//! The writes that the turns of a conversation share: those with `once`, those in doubt, and those of an interrupted turn.
+//! The writes that a conversation's turns share: writes with `once`, writes in doubt, and the writes of an interrupted
+//! turn.
 //!
-//! Any other write is new in the next turn, because its user may well ask for the same thing again.
+//! Any other write counts as new in the next turn, because the user may well ask for the same thing again.
 
 use anthill_contracts::id::{JobId, TaskId, ToolCallId};
 use anthill_contracts::job::call::CallState;
@@ -10,15 +11,15 @@ use serde::{Deserialize, Serialize};
 
 use super::parts::is_unsettled;
 
-/// The shared writes of a turn. Its conversation stores them, so they outlive the turn's job.
+/// The writes that a turn shares with later turns. The conversation stores them, so they outlive the turn's job.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TurnWrites {
     pub(crate) job_id: JobId,
-    /// The last frame of that job when it was read.
+    /// The job's last frame at the time it was read.
     pub(crate) seq: u64,
-    /// Whether neither this turn nor a later one has completed.
+    /// Whether neither this turn nor any later one has completed.
     pub is_interrupted: bool,
-    /// The writes, oldest first.
+    /// Oldest first.
     pub writes: Vec<LedgerEntry>,
 }
 
@@ -37,8 +38,8 @@ impl TurnWrites {
         }
     }
 
-    /// Drops what went with the turn's job, whose doubts were resolved by then. A write with `once` may have been resolved either way, or
-    /// undone, so it is neither replayed nor sent again.
+    /// Drops the data that was deleted with the turn's job, whose writes in doubt had been resolved by then. A write
+    /// with `once` may have been resolved either way or undone, so it is neither replayed nor resent.
     pub(crate) fn forget_job(&mut self) {
         self.writes
             .retain(|write| write.once.is_some() || write.is_in_effect());
@@ -47,7 +48,8 @@ impl TurnWrites {
                 write.state = CallState::InDoubt;
             }
             write.result = None;
-            // Nothing may list it as a later write of its task, which would load its arguments.
+            // Detach the write from its task. Listing it as one of the task's later writes would load its deleted
+            // arguments.
             write.task_id = TaskId::from_bytes(*write.call_id.as_bytes());
         }
     }
@@ -58,11 +60,11 @@ fn is_shared(entry: &LedgerEntry, is_interrupted: bool) -> bool {
         || entry.is_in_effect() && entry.undoes.is_none() && (is_interrupted || entry.once.is_some())
 }
 
-/// The shared writes that a new one could repeat in other words.
+/// The shared writes of other turns that a new write might duplicate with different arguments.
 #[derive(Debug, Default)]
 pub(super) struct TurnHistory {
     in_doubt: Vec<LedgerEntry>,
-    /// The tool and the ID of each that has no identity under `once`.
+    /// The tool and call ID of each shared write that has no `once` identity.
     unidentified: Vec<(String, ToolCallId)>,
 }
 
@@ -81,7 +83,7 @@ impl TurnHistory {
         &self.in_doubt
     }
 
-    /// Returns the reason why a new call of a tool needs a person.
+    /// Returns a warning if a new call of `tool` needs a person's approval.
     pub(super) fn doubt(&self, job: &JobState, tool: &str) -> Option<&'static str> {
         let is_open = |call_id| job.calls.entries().iter().all(|own| own.replays != Some(call_id));
         self.unidentified

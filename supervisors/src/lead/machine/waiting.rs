@@ -1,7 +1,8 @@
-//! The tool calls that the lead answers. A call that must wait parks its task, so it holds no agent and no budget.
+//! The tool calls that the lead itself executes. A call that must wait parks its task, which then holds no agent and no
+//! budget.
 //!
-//! The call and its outcome are durable before its agent hears of either. An agent that is restarted arrives at the same call, and
-//! gets the same outcome.
+//! The call and its outcome are durable before the agent is notified of either. A restarted agent reaches the same call
+//! and gets the same outcome.
 
 use std::collections::BTreeMap;
 
@@ -24,14 +25,14 @@ use super::ending::LeadState;
 use super::messages::LeadStep;
 use super::{Bugs, Lead};
 
-/// Default wait for other tasks.
+/// The default timeout when waiting for other tasks.
 const WAIT_MS: u64 = 60_000;
 
-/// Default time for which a lock or a leadership is held.
+/// The default time for which a lock or leadership is held.
 const HOLD_MS: u64 = 300_000;
 
 impl<B: Bugs> Lead<B> {
-    /// Handles a permitted call that is new.
+    /// Executes a new, permitted call.
     pub(super) fn on_lead_call(&mut self, from: AgentKey, intent: &CallIntent, call: &ToolCall) {
         if self.state != LeadState::Working {
             return self.stop(from, None);
@@ -63,7 +64,7 @@ impl<B: Bugs> Lead<B> {
         ));
     }
 
-    /// Answers a call that the journal already has; false for any other.
+    /// Responds to a call whose wait is already journaled. Returns `false` for any other call.
     pub(super) fn answers_again(&mut self, from: AgentKey, intent: &CallIntent) -> bool {
         let call_id = intent.call_id;
         self.adopt_outcome(from.task_id, intent);
@@ -98,7 +99,8 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Gives a program's call the outcome that it got before the program was parked, if other calls have overtaken it since.
+    /// Gives a program's call the outcome that it got before the program was parked, if other calls have overtaken it
+    /// since.
     fn adopt_outcome(&mut self, task_id: TaskId, intent: &CallIntent) {
         let job = &self.record.job;
         let is_current = job
@@ -153,7 +155,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns what a call waits for, and for how long at most. A subtask is added to the plan.
+    /// Converts a call into a wait request and its timeout. For a delegation, this also adds the subtask to the plan.
     fn wanted(
         &mut self,
         task_id: TaskId,
@@ -226,7 +228,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Starts the wait of a call, and those of the delegations that run beside it.
+    /// Starts waiting for a call, and for any delegations that run concurrently with it.
     fn start_waits(&mut self, from: AgentKey, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
         let is_subtask = matches!(call, LeadCall::Delegate { .. });
         let beside = self.delegations_beside(from, intent);
@@ -287,7 +289,7 @@ impl<B: Bugs> Lead<B> {
         });
     }
 
-    /// Ends the wait that would time out first, in a job where nothing else can happen before that.
+    /// Times out the wait with the earliest deadline now, if nothing else can happen in the job before then.
     pub(super) fn break_deadlock(&mut self) {
         let job = &self.record.job;
         let Some(due) = next_deadline(job) else { return };
@@ -309,7 +311,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Ends the waits that can end, and keeps a timer for the next deadline.
+    /// Ends all waits that have an outcome, and arms the timer for the next deadline.
     pub(super) fn settle_waits(&mut self) {
         if self.record.job.waits.is_unused() {
             return;

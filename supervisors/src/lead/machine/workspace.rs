@@ -1,7 +1,7 @@
-//! The lead's part of a workspace: recording edits and merges, making the patch, and having it applied.
+//! The lead's handling of a workspace: recording edits and merges, and building and applying the patch.
 //!
-//! A task's changes are merged as a proposal is. Its critic merges them with the newest state and checks the result; the lead
-//! takes that result only if no other merge came first, and in the frame that ends the task.
+//! A task's changes are merged like a proposal. Its critic merges them with the newest state and checks the result. The
+//! lead accepts that result only if no other merge came first, and records it in the frame that ends the task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::messages::{Cx, LeadStep};
 use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
-/// Whether the patch for a pause has been requested.
+/// Whether the interim patch for a pause has been requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum InterimPatch {
     #[default]
@@ -30,7 +30,7 @@ pub(super) enum InterimPatch {
     Asked,
 }
 
-/// Returns a task's copy as its agents open it.
+/// Returns a task's workspace copy, layered on its parent tasks' copies.
 pub(super) fn copy_of(job: &JobState, task_id: TaskId) -> Option<TaskCopy> {
     let own = job.workspace.copy(task_id)?.clone();
     let upstream = job
@@ -41,7 +41,7 @@ pub(super) fn copy_of(job: &JobState, task_id: TaskId) -> Option<TaskCopy> {
 }
 
 impl<B: Bugs> Lead<B> {
-    /// Records the next version of an owner's changes, or of the patch.
+    /// Records the next version of `owner`'s changes, or of the patch.
     pub(super) fn record_files(&mut self, owner: TaskId, name: &str, body: Blob) {
         let version = self.record.job.workspace.next_version(owner, name, &body);
         self.record_file_version(Arc::new(version), body);
@@ -75,7 +75,7 @@ impl<B: Bugs> Lead<B> {
             return self.start_critic(from);
         }
         let edits = changes.iter().map(Blob::digest).collect();
-        // A worker that has to fix its work must see the files that were checked.
+        // A worker that revises its work must see the files that were checked.
         if workspace.copy(task_id)
             != Some(&TaskCopy {
                 merges: onto,
@@ -94,7 +94,8 @@ impl<B: Bugs> Lead<B> {
         self.workspace.changes_to_merge = None;
     }
 
-    /// Merges the changes of the task whose review is being accepted. A subtask's become edits of its parent.
+    /// Merges the changes of the task whose review is being accepted. A subtask's changes become edits of its parent
+    /// task.
     pub(super) fn merge_files(&mut self, task_id: TaskId) {
         let Some(changes) = self.workspace.changes_to_merge.take() else {
             return;
@@ -133,13 +134,13 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a job whose tasks have ended still has to make or apply its patch.
+    /// Whether a job whose tasks have ended must still build or apply its patch.
     pub(super) fn has_patch_work(&self) -> bool {
         let job = &self.record.job;
         job.has_workspace() && (job.workspace.patch().is_none() || self.open_application().is_some())
     }
 
-    /// Starts that work, unless it is in flight or waits for a person.
+    /// Starts building or applying the patch, unless that is in flight or waiting for a person.
     pub(super) fn start_patch_work(&mut self) {
         let job = &self.record.job;
         match self.open_application() {
@@ -158,7 +159,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Has the patch of all work so far made before a pause, and returns whether that is still in progress.
+    /// Requests a patch of all work so far before a pause. Returns whether a patch is still being built.
     pub(super) fn awaits_interim_patch(&mut self) -> bool {
         let job = &self.record.job;
         let is_due = job.has_workspace()
@@ -182,7 +183,7 @@ impl<B: Bugs> Lead<B> {
         self.workspace.is_patch_requested
     }
 
-    /// Returns the changed copy of the first task that has failed the job.
+    /// Returns the first edited workspace copy in the node that failed the job.
     fn failed_copy(&self) -> Option<&TaskCopy> {
         let job = &self.record.job;
         let standing = self.standing();
@@ -194,7 +195,7 @@ impl<B: Bugs> Lead<B> {
             .find(|copy| !copy.edits.is_empty())
     }
 
-    /// Withdraws the request to apply a patch that is out of date.
+    /// Cancels any task that would apply an outdated patch.
     pub(super) fn withdraw_patch(&mut self) {
         let job = &self.record.job;
         let open = job.tasks.iter().filter(|(task_id, task)| {
@@ -207,7 +208,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the task that applies the current patch, if the job wants that and the task has not ended.
+    /// Returns the unfinished task that applies the current patch, if the job is set to apply it.
     fn open_application(&self) -> Option<TaskId> {
         let job = &self.record.job;
         let is_wanted =
@@ -224,7 +225,7 @@ impl<B: Bugs> Lead<B> {
         (!status.is_terminal()).then_some(task_id)
     }
 
-    /// Whether a task applies the patch.
+    /// Whether a task is the one that applies the patch.
     pub(super) fn is_applying(&self, task_id: TaskId) -> bool {
         self.record
             .job
@@ -232,7 +233,7 @@ impl<B: Bugs> Lead<B> {
             .is_applying(self.record.job.job_id, task_id)
     }
 
-    /// Returns the `tool` node of the task that applies the patch, and the value that it takes its argument from.
+    /// Returns the `tool` node of the task that applies the patch, and the value from which it takes its argument.
     pub(super) fn apply_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, Made>)> {
         let job = &self.record.job;
         let body = job.workspace.patch().filter(|_| self.is_applying(task_id))?.body;

@@ -1,7 +1,7 @@
-//! Hands a lead's frames to the store in their order: the next one is on its way before the last one is durable.
+//! Submits a lead's frames to the store in order. The next frame is enqueued before the previous one is durable.
 //!
-//! The outcomes come back in the same order. After the first failure none follows: what stands behind a frame that was
-//! not written is not written either, and the lead stops.
+//! Outcomes are returned in the same order. None follows the first failure, because the frames after a failed one are
+//! not written either, and the lead stops.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use super::LeadMessage;
 use crate::lead::journal::enqueue_patiently;
 use crate::lead::machine::FRAMES_AHEAD_MAX;
 
-/// The way to a task that appends.
+/// A handle to the task that appends frames.
 pub(super) struct Appender(mpsc::Sender<Append>);
 
 impl Appender {
-    /// The way, and the work of the task behind it; `tell` hears how each frame ended.
+    /// Returns the handle and the task's future. `tell` receives the outcome of each frame.
     pub(super) fn new(
         store: Arc<dyn Store>,
         tell: impl Fn(LeadMessage) + Send,
@@ -28,8 +28,8 @@ impl Appender {
         (Self(frames), run(store, waiting, tell))
     }
 
-    /// Takes the next frame. The machine has no more of them under way than fit; where the task has ended, the failure
-    /// that ended it is in the lead's mail already.
+    /// Queues the next frame. The machine never has more frames in flight than the channel holds. If the task has
+    /// ended, the failure that ended it is already in the lead's mailbox.
     pub(super) fn append(&self, frame: Append) {
         let taken = self.0.try_send(frame);
         assert!(
@@ -48,7 +48,7 @@ async fn run(store: Arc<dyn Store>, mut frames: mpsc::Receiver<Append>, tell: im
             Some(frame) = frames.recv() => {
                 let seq = frame.seq;
                 let taken = enqueue_patiently(&*store, frame).await;
-                // A frame that is refused waits for those before it: theirs is the failure that says why.
+                // Report a rejected frame after the earlier ones, because one of their failures is the real cause.
                 written.push_back(async move {
                     match taken {
                         Ok(durable) => (seq, durable.await),

@@ -1,7 +1,7 @@
-//! The supervisors of subplans, shaped nodes and subtasks.
+//! Branch supervisors for subplans, ensemble nodes and subtasks.
 //!
-//! Each exists while an agent runs somewhere below it. It passes the ends of its children on to the lead, whose machine decides on
-//! restarts. If it dies, everything below it dies too, and nothing else does.
+//! Each exists while an agent is running below it. It forwards its children's exits to the lead, whose state machine
+//! decides on restarts. If it dies, exactly the actors below it die too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use ractor::{
     Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, ActorStatus, SpawnErr, SupervisionEvent,
 };
 
-/// Receives the end of an actor, with its cause.
+/// A callback for an actor's exit and its cause.
 pub(super) type EndSink = Arc<dyn Fn(ActorId, String) + Send + Sync>;
 
-/// Returns the actor that has ended, and why.
+/// Returns the actor and the cause if `event` is an exit.
 pub(super) fn end_of(event: SupervisionEvent) -> Option<(ActorId, String)> {
     match event {
         SupervisionEvent::ActorTerminated(cell, _, reason) => Some((
@@ -49,16 +49,16 @@ impl Actor for Branch {
     }
 }
 
-/// The tree below a lead.
+/// The supervision tree below a lead.
 pub(super) struct Branches {
     ends: EndSink,
-    /// Each supervisor by its parent and name, with the number of agents below it.
+    /// The supervisors, keyed by parent and name, each with the number of agents below it.
     supervisors: BTreeMap<(ActorId, String), (ActorCell, usize)>,
-    /// Each agent, with the keys of the supervisors above it.
+    /// The agents, each with its path of supervisors.
     agents: BTreeMap<ActorId, (ActorCell, Path)>,
 }
 
-/// The supervisors above an agent, the outermost first: the key and the id of each.
+/// The key and ID of each supervisor above an agent, outermost first.
 #[derive(Default)]
 pub(super) struct Path(Vec<((ActorId, String), ActorId)>);
 
@@ -71,7 +71,7 @@ impl Branches {
         }
     }
 
-    /// Returns the supervisor for an agent below these names, and starts those that are missing.
+    /// Returns the innermost supervisor on the path `names`, starting any that are missing.
     pub(super) async fn grow(
         &mut self,
         mut parent: ActorCell,
@@ -101,12 +101,13 @@ impl Branches {
         Ok((parent, path))
     }
 
-    /// Records an agent that was started at the end of a path.
+    /// Registers an agent that was started under `path`.
     pub(super) fn insert(&mut self, agent: ActorCell, path: Path) {
         self.agents.insert(agent.get_id(), (agent, path));
     }
 
-    /// Returns the agents that have ended with an actor: itself, or all below it. Stops the supervisors that are left without any.
+    /// Removes an actor that has exited, and returns the agents that ended with it: the actor itself, or all agents
+    /// below it. Stops any supervisor that is left without agents.
     pub(super) fn remove(&mut self, actor: ActorId) -> Vec<ActorId> {
         let ended: Vec<ActorId> = if self.agents.contains_key(&actor) {
             vec![actor]
@@ -137,7 +138,7 @@ impl Branches {
         ended
     }
 
-    /// Kills one agent, or all.
+    /// Kills the agent `only`, or all agents if it is `None`.
     pub(super) fn kill(&self, only: Option<ActorId>) {
         for (_, (agent, _)) in self
             .agents

@@ -1,4 +1,4 @@
-//! Passing a lead's orders to the links of its child jobs.
+//! Forwards a lead's orders to the links of its child jobs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::{LeadMessage, LeadShell, happened};
 use crate::lead::child_link::ChildLink;
 use crate::lead::machine::ChildOrder;
 
-/// The link of each run, by its child and the frame before it.
+/// The order channel of each child run, keyed by the child's ID and its last frame before the run.
 pub(super) type OrderSenders = BTreeMap<(JobId, u64), watch::Sender<Arc<ChildOrder>>>;
 
 impl LeadShell {
@@ -28,7 +28,7 @@ impl LeadShell {
         let job_progress = self.arguments.job_progress.clone();
         let lead = self.myself.clone();
         let progress = move |input| {
-            // A parent whose children work is not stalled.
+            // Signal progress, because a parent whose children are working is not stalled.
             job_progress.durable(0);
             drop(lead.send_message(Mail::own(happened(input))));
         };

@@ -1,4 +1,4 @@
-//! A person's correction of a row, which is that row's answer when its table runs again.
+//! People's corrections of rows. A correction becomes the row's result when its table runs again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +16,7 @@ use crate::lead::machine::Lookup;
 pub(super) struct Corrections(Arc<Mutex<BTreeMap<TaskId, Vec<u8>>>>);
 
 impl Corrections {
-    /// Keeps the earlier result of a row with its correction applied, if that gives a valid result and the job reuses results.
+    /// Stores a row's earlier result with its correction applied, if the result is valid and the job reuses results.
     pub(super) async fn prepare(&self, ports: &AgentPorts, lookup: &Lookup, memo: &Memo) {
         let correcting = async {
             lookup.spec.rows.as_ref().filter(|rows| !rows.fresh)?;

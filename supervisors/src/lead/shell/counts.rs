@@ -1,8 +1,8 @@
-//! What is counted of a job as its journal grows: money, the work of models from lists, decisions on calls and their
-//! outcomes, and work on what was not the newest any more.
+//! Job metrics derived from journal frames: spending, escalation outcomes, call decisions and outcomes, and superseded
+//! work.
 //!
-//! All of it is read from the events that are written, so that the figures agree with the journal, and a step that a later lead
-//! reads back is counted once.
+//! All of them are computed from events as they are written, so they agree with the journal, and a step that a later
+//! lead replays is counted only once.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ use tracing::warn;
 use crate::lead::machine::{Lead, tier_end};
 use crate::metrics;
 
-/// Has everything that a run may count begin at 0. Its tenant, its bundle and its models may be new to the process.
+/// Initializes to zero every metric that a run may update. Its tenant, bundle and models may be new to this process.
 pub(crate) fn begin(spec: &JobSpec, roles: &Roles, tools: &[ToolSpec]) {
     metrics::tenant_known(&labels::TENANTS.of(spec.tenant.as_str()));
     let roles = &roles.bundle().roles;
@@ -41,7 +41,7 @@ pub(crate) fn begin(spec: &JobSpec, roles: &Roles, tools: &[ToolSpec]) {
     }
 }
 
-/// Counts what the next frame tells of a job that has taken its events in.
+/// Records the metrics for a frame. `job` must already include the frame's events.
 pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     let Some(spec) = &job.spec else { return };
     for (role, tier, outcome) in events.iter().filter_map(|event| tier_end(job, event)) {
@@ -65,7 +65,7 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     }
 }
 
-/// Counts and logs the restarts of agents in a frame.
+/// Counts and logs the agent restarts in a frame.
 pub(super) fn count_restarts(lead: &Lead, events: &[JobEvent]) {
     let job = lead.job();
     for event in events {
@@ -91,7 +91,7 @@ pub(super) fn blackboard_restarted(job_id: JobId, cause: &str) {
     warn!(%job_id, cause, "restarting the blackboard");
 }
 
-/// Counts what the steps of a frame have cost.
+/// Counts the cost of a frame's steps.
 pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
     let costs = events.iter().filter_map(|event| match event {
         JobEvent::StepRecorded { step, .. } => Some(step.cost),
@@ -120,8 +120,8 @@ fn count_subtask(job: &JobState, event: &JobEvent) {
     }
 }
 
-/// Counts a decision on a call, its expiry, or its outcome. The job service counts approvers' answers, most of which are written
-/// while no lead runs.
+/// Counts a call's decision, expiry or outcome. Approvers' answers are counted by the job service, because most are
+/// written while no lead is running.
 fn count_call(job: &JobState, event: &JobEvent) {
     let settled = |call_id, state| {
         if let Some(entry) = job.calls.get(call_id) {
@@ -134,7 +134,7 @@ fn count_call(job: &JobState, event: &JobEvent) {
             state: CallState::Expired,
             ..
         } => metrics::approval_expired(),
-        // A resolution is no second outcome: the write was counted as in doubt.
+        // A person's resolution is not counted, because the write was already counted as in doubt.
         JobEvent::CallSettled {
             call_id,
             state,
@@ -150,8 +150,8 @@ fn count_call(job: &JobState, event: &JobEvent) {
     }
 }
 
-/// How many agents have finished on something that had given way to a newer version: a proposal to an artifact that others have
-/// changed meanwhile, a task whose ground is another one by now, or work on documents that have changed.
+/// Counts the results in a frame that were based on outdated data: a proposal to an artifact that has changed since, a
+/// task whose inputs have changed, or work on changed documents.
 fn superseded(job: &JobState, events: &[JobEvent]) -> u64 {
     let reopened = events.iter().filter_map(|event| match event {
         JobEvent::TaskReopened { task_id, .. } => Some(*task_id),
@@ -174,7 +174,7 @@ fn superseded(job: &JobState, events: &[JobEvent]) -> u64 {
     events.iter().filter(is_superseded).count() as u64
 }
 
-/// Whether what was reviewed is a proposal to an older version than the one that it was merged with.
+/// Whether a review is of a proposal whose base is older than the version that it was merged with.
 fn is_behind(task: &TaskState, review: &Review) -> bool {
     let mut versions = task.versions.iter().rev();
     let reviewed = versions.find(|version| version.version == review.version);

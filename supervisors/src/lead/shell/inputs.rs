@@ -1,4 +1,4 @@
-//! Lists a job's inputs, loads their extracted texts and makes the patch of their copy, on the blocking pool.
+//! Lists a job's inputs, loads their extracted texts and builds the workspace patch, using the blocking pool.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl LeadShell {
                 })
             });
         }
-        // The lead's tasks are dropped with it, and the listing then stops at the next document.
+        // `waiting` is dropped with the lead's tasks, which stops the listing at the next document.
         let waiting = Arc::new(());
         let lead = Arc::downgrade(&waiting);
         let listing = blocking(Arc::clone(&self.ports.sources), move |sources| {
@@ -58,7 +58,7 @@ impl LeadShell {
         }
     }
 
-    /// Whether some plan of the job may have a task for each document. Only then must a workspace's files be parsed.
+    /// Whether any of the job's plans may have a task per document. Only then do a workspace's files need to be parsed.
     fn may_map_documents(&self) -> bool {
         let Some(spec) = &self.machine.job().spec else {
             return true;
@@ -84,7 +84,7 @@ where
     }
 }
 
-/// Returns the text of a document. It is empty if the document cannot be read, which its agent then reports.
+/// Returns a document's text, or an empty string if it cannot be read. The document's agent reports that error.
 pub(super) async fn document_text(sources: SourcesRef, document: DocumentSlice) -> String {
     let Ok(Ok(passages)) = tokio::task::spawn_blocking(move || sources.read(&document)).await else {
         return String::new();

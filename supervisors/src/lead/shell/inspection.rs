@@ -1,14 +1,14 @@
-//! Shows a lead's agents in the live tree, and crashes one on request.
+//! Shows a lead's agents in the live supervision tree, and crashes one on request.
 
 use anthill_contracts::id::TaskId;
 use anthill_contracts::ports::actor_tree::ActorRow;
 
 use super::LeadShell;
 
-/// Maximum number of agents of one job in the tree.
+/// Maximum number of agents per job shown in the tree.
 const AGENTS_MAX: usize = 200;
 
-/// The part of the live tree that only a lead knows.
+/// The part of the live supervision tree that only the lead knows.
 #[derive(Debug, Default)]
 pub(crate) struct LeadView {
     pub(crate) job_name: String,
@@ -33,7 +33,7 @@ impl LeadShell {
         }
     }
 
-    /// Kills the agent of a task. Returns false if it has none.
+    /// Kills a task's agent. Returns `false` if it has none.
     pub(super) fn crash_agent(&mut self, task_id: TaskId, cause: String) -> bool {
         let Some(actor) = self
             .machine

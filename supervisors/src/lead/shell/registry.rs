@@ -1,18 +1,19 @@
-//! The agents that live under a lead, and under which key each of them speaks.
+//! The registry of a lead's live agents and their keys.
 //!
-//! A key names task, attempt and kind, so the worker of the next round bears the key of the last one. An actor gives
-//! its key free with its last word; its end, which may be told later, then is no agent's crash. The choice rejected was
-//! to put the round into the key: the end of an agent that has spoken would still have to be told from a crash.
+//! A key consists of task, attempt and kind, so the next round's worker has the same key as the previous one. An actor
+//! releases its key with its final report, so its exit, which may be delivered later, is not mistaken for a crash.
+//! Adding the round to the key would not help, because an exit after a final report would still have to be
+//! distinguished from a crash.
 
 use std::collections::BTreeMap;
 
 use anthill_actors::agent::AgentKey;
 use ractor::ActorId;
 
-/// Every agent that has been started and has not ended yet, by the handle through which it is told something.
+/// The agents that have started and not yet exited, with the handles for sending them commands.
 #[derive(Debug)]
 pub(super) struct AgentRegistry<H> {
-    /// With its key, until it has said its last word.
+    /// Each live actor, with its key until it sends its final report.
     actors: BTreeMap<ActorId, Option<AgentKey>>,
     speaking: BTreeMap<AgentKey, (ActorId, H)>,
 }
@@ -27,37 +28,35 @@ impl<H> Default for AgentRegistry<H> {
 }
 
 impl<H> AgentRegistry<H> {
-    /// Takes an agent in.
     pub(super) fn insert(&mut self, key: AgentKey, actor: ActorId, handle: H) {
         self.actors.insert(actor, Some(key));
         self.speaking.insert(key, (actor, handle));
     }
 
-    /// The agent that speaks under a key.
+    /// Returns the handle of the agent that holds `key`.
     pub(super) fn handle(&self, key: AgentKey) -> Option<&H> {
         self.speaking.get(&key).map(|(_, handle)| handle)
     }
 
-    /// Frees the key of an agent that says nothing more.
+    /// Releases the key of an agent that has sent its final report.
     pub(super) fn mark_final(&mut self, key: AgentKey) {
         if let Some((actor, _)) = self.speaking.remove(&key) {
             self.actors.insert(actor, None);
         }
     }
 
-    /// Lets an actor go. Answers under which key it has ended without a last word, if it has.
+    /// Removes an actor. Returns its key if it exited without a final report.
     pub(super) fn remove(&mut self, actor: ActorId) -> Option<AgentKey> {
         let key = self.actors.remove(&actor)??;
         self.speaking.remove(&key);
         Some(key)
     }
 
-    /// Returns the actor that speaks under a key.
+    /// Returns the actor that holds `key`.
     pub(super) fn actor(&self, key: AgentKey) -> Option<ActorId> {
         self.speaking.get(&key).map(|(actor, _)| *actor)
     }
 
-    /// Whether every agent is gone.
     pub(super) fn is_empty(&self) -> bool {
         self.actors.is_empty()
     }

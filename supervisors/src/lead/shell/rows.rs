@@ -1,4 +1,4 @@
-//! Loads the items of a table's job, and the writes that other jobs have made for the same rows.
+//! Loads the rows of a table job, and the writes that other jobs have made for the same rows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::lead::journal::fold;
 use crate::lead::machine::{Inheritance, Listed};
 
 impl LeadShell {
-    /// The job is on record as running by now. So of two that start at once, at least one sees the other, and holds its writes.
+    /// Loads the rows in the background. The job is already journaled as running, so if two jobs start at once, at
+    /// least one sees the other and blocks its own writes.
     pub(super) fn load_rows(&mut self) {
         let job = self.machine.job();
         let Some((spec, table)) = job.spec.clone().zip(job.table().cloned()) else {
@@ -105,7 +106,7 @@ async fn items(store: &dyn Store, table: &StoredTable) -> Result<Vec<Arc<Item>>,
     Ok(items)
 }
 
-/// Returns the writes of the tenant's other live jobs with the same name and a key.
+/// Loads the writes of the tenant's other non-draft jobs that have the same name and a keyed table.
 async fn writes_of_others(
     store: &dyn Store,
     job_id: JobId,

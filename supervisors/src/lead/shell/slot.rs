@@ -1,10 +1,11 @@
-//! What a node asks of a job's lead, whichever lead lives.
+//! The channel from a node to a job's current lead, which survives lead restarts.
 //!
-//! A lead that crashes takes its mailbox with it. So a request is written down before the living lead is told, and every
-//! lead reads it once it can be told: between the two no request is lost, and hearing one twice changes nothing.
+//! A lead that crashes loses its mailbox. A control request is therefore stored before it is sent, and each new lead
+//! reads the stored request after attaching its mailbox. No request can be lost in between, and receiving one twice is
+//! harmless.
 //!
-//! What a person asks of the job is told to each lead once and in order, until one has answered. So an answer needs no
-//! name, and one that was given is durable.
+//! Job requests are sent to each lead once and in order, until one replies. Replies therefore need no request ID, and a
+//! reply implies that the request is durable.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,19 +18,19 @@ use super::{LeadMessage, happened};
 use crate::lead::machine::{JobRequest, LeadInput};
 use crate::vitals::Vitals;
 
-/// What may be asked of a lead. Each stands above the ones before it.
+/// A request to stop a lead. Later variants take precedence over earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ControlRequest {
-    /// Pause once the calls that are under way have ended: the node is about to stop.
+    /// Pause once the calls in flight have ended, because the node is about to stop.
     Drain,
-    /// Pause: the node stops.
+    /// Pause immediately, because the node is stopping.
     Interrupt,
     /// Cancel the job.
     Cancel,
 }
 
 impl ControlRequest {
-    /// As the machine hears it.
+    /// Returns the corresponding input for the state machine.
     pub(super) const fn input(self) -> LeadInput {
         match self {
             Self::Drain => LeadInput::Drain,
@@ -39,10 +40,10 @@ impl ControlRequest {
     }
 }
 
-/// What has become of a request, or why it cannot be done.
+/// The reply to a job request.
 type Outcome = Result<(), UserError>;
 
-/// Shared by a node and the leads of one run of a job.
+/// The state shared by a node and the successive leads of one run of a job.
 #[derive(Default)]
 pub(crate) struct LeadSlot {
     pub(crate) lead: RestartableMailbox<LeadMessage>,
@@ -51,20 +52,20 @@ pub(crate) struct LeadSlot {
     request: Mutex<Option<ControlRequest>>,
     /// Wakes a run that has no lead.
     requested: Notify,
-    /// What people have asked and no lead has answered, the oldest first.
+    /// The job requests that no lead has replied to, oldest first.
     unanswered: Mutex<VecDeque<(JobRequest, oneshot::Sender<Outcome>)>>,
 }
 
 impl LeadSlot {
-    /// Asks the living lead, or the next one.
+    /// Sends a control request to the current lead, or else to the next one.
     pub(crate) fn ask(&self, request: ControlRequest) {
-        // Written down first: a lead that comes in between reads it after it can be told.
+        // Store the request first, so that a lead that attaches in between still reads it.
         let mut written = self.request();
         *written = written.max(Some(request));
         drop(written);
         self.requested.notify_one();
         if let Ok(lead) = self.lead.get() {
-            // A lead that is gone is followed by one that reads the request, or by none.
+            // If this lead is gone, its successor, if any, reads the stored request.
             let _ = lead.send_control(happened(request.input()));
         }
     }
@@ -76,10 +77,11 @@ impl LeadSlot {
         }
     }
 
-    /// Asks the living lead what a person asks of the job, or the next one. No answer comes where the run ends first.
+    /// Sends a job request to the current lead, or else to the next one. No reply arrives if the run ends first.
     pub(crate) fn tell(&self, request: JobRequest) -> oneshot::Receiver<Outcome> {
         let (told, answer) = oneshot::channel();
-        // Held while it is sent: a lead that comes in between would hear it twice, or behind a later one.
+        // Hold the lock while sending, or a lead that attaches in between could receive the request twice or out of
+        // order.
         let mut unanswered = self.unanswered();
         let input = happened(LeadInput::Request(request.clone()));
         if self.lead.get().and_then(|lead| lead.send_control(input)) != Err(MailError::Busy) {
@@ -88,15 +90,15 @@ impl LeadSlot {
         answer
     }
 
-    /// Answers the oldest request.
+    /// Replies to the oldest request.
     pub(super) fn reply(&self, outcome: Outcome) {
         if let Some((_, told)) = self.unanswered().pop_front() {
-            // The one who has asked may be gone.
+            // The requester may be gone.
             let _ = told.send(outcome);
         }
     }
 
-    /// Makes a lead the living one. Answers what was asked of the job before.
+    /// Makes `lead` the current lead and resends the open job requests. Returns the stored control request, if any.
     pub(super) fn attach(&self, lead: Mailbox<LeadMessage>) -> Option<ControlRequest> {
         let mut unanswered = self.unanswered();
         unanswered.retain(|(request, _)| {
@@ -108,7 +110,7 @@ impl LeadSlot {
         *self.request()
     }
 
-    /// Whether any lead has ever lived.
+    /// Whether any lead has attached yet.
     pub(super) fn was_occupied(&self) -> bool {
         self.lead.get().is_ok()
     }

@@ -1,4 +1,4 @@
-//! The journal of a plain call: three frames, unless a try fails.
+//! The journal of a plain call, which has three frames unless a try fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +26,13 @@ use crate::lead::shell::{LeadServices, counts};
 use crate::metrics;
 use crate::watch::{JobEnd, JobProgress};
 
-/// The plan's only node, and its role.
+/// The name of the plan's only node and of its role.
 pub(super) const NODE: &str = "call";
 
 /// The name and the contract of the job's result.
 const TEXT: &str = "text";
 
-/// Maximum length of the cause of a failure.
+/// Maximum length of a failure's detail.
 const DETAIL_CHARS_MAX: usize = 2000;
 
 pub(super) struct Journal {
@@ -76,7 +76,7 @@ impl CallJournal for Journal {
 }
 
 impl Journal {
-    /// Writes the first frame, with which the task starts. `bodies` are those of the job's bundle.
+    /// Writes the first frame, which starts the task. `bodies` are the blobs of the job's bundle.
     pub(super) async fn open(
         job_id: JobId,
         spec: Arc<JobSpec>,
@@ -114,7 +114,7 @@ impl Journal {
         Ok(journal)
     }
 
-    /// Ends the job with the text of a reply as its result, or fails it with a refusal.
+    /// Ends the job with the reply's text as its result, or fails it if the reply is a failure.
     pub(super) async fn finish(&mut self, reply: &Reply) -> Result<(), UserError> {
         if reply.stop == StopReason::Failed {
             return self.fail(ReasonCode::ModelError, reply.text.clone()).await;
@@ -166,7 +166,7 @@ impl Journal {
         .await
     }
 
-    /// Cancels the job. A pause in the same frame records the obstacle, if one is the cause.
+    /// Cancels the job. If a blocker is the cause, a pause event in the same frame records it.
     pub(super) async fn cancel(&mut self, obstacle: Option<Box<Obstacle>>) -> Result<(), UserError> {
         self.events.extend(obstacle.map(|obstacle| JobEvent::JobPaused {
             reason: ReasonCode::Held,
@@ -184,12 +184,12 @@ impl Journal {
         self.end(|wall_ms| JobEvent::JobCancelled { wall_ms }).await
     }
 
-    /// Writes the last frame, and publishes the end. `last` gets the job's duration.
+    /// Writes the last frame and publishes the outcome. `last` builds the final event from the job's duration.
     async fn end(&mut self, last: impl FnOnce(u64) -> JobEvent) -> Result<(), UserError> {
         let took = self.clock.mono().saturating_sub(self.began);
         self.events
             .push(last(u64::try_from(took.as_millis()).unwrap_or(u64::MAX)));
-        // A job's end follows from its last frame alone.
+        // The outcome can be derived from the last frame alone.
         let mut job = JobState::new(self.job_id);
         for event in &self.events {
             job.apply(event);

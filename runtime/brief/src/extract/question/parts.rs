@@ -1,11 +1,11 @@
-//! The parts of a question that asks several things: "how do they find it, and what keeps them there?"
+//! Splits a compound question into its parts: "how do they find it, and what keeps them there?"
 
 use unicode_segmentation::UnicodeSegmentation as _;
 
-/// Words between two questions, in the languages whose function words are known.
+/// Conjunctions that join two questions, in the languages whose function words are known.
 const JOINED_BY: &str = "and or but und oder aber et ou mais y e o pero ma ed en of maar и или но а";
 
-/// Words that begin a question, in the same languages.
+/// Words that start a question, in the same languages.
 const ASKED_BY: &str = "what how why which who whom whose when where whether \
     was wie warum weshalb wieso welche welcher welches wer wen wem wann wo wodurch womit ob \
     que quoi comment pourquoi quel quelle quels quelles qui quand où \
@@ -15,10 +15,10 @@ const ASKED_BY: &str = "what how why which who whom whose when where whether \
     wat hoe waarom welk wie wanneer waar \
     что как почему какой какая какие кто когда где зачем";
 
-/// Signs after which another question begins.
+/// Punctuation that ends a question.
 const ENDS: [char; 6] = ['?', '!', ';', '\u{ff1f}', '\u{ff01}', '\u{61f}'];
 
-/// The parts of a question in their order; the whole question where it asks one thing.
+/// Returns the parts of a question in order. A simple question is its only part.
 pub(super) fn of(question: &str) -> Vec<&str> {
     let mut cuts = vec![0];
     let words: Vec<(usize, &str)> = question.unicode_word_indices().collect();
@@ -26,7 +26,7 @@ pub(super) fn of(question: &str) -> Vec<&str> {
         let (before, last) = words[index - 1];
         let between = &question[before + last.len()..*at];
         let next = words.get(index + 1).map_or("", |(_, next)| *next);
-        // Without a comma it joins two things of one question: "when and where was it found?"
+        // Without a comma, the conjunction is inside one question: "when and where was it found?"
         let joined = between.contains(',') && is_one_of(word, JOINED_BY) && is_one_of(next, ASKED_BY);
         if joined || between.contains(ENDS) {
             cuts.push(*at);

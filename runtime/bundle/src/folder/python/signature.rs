@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-/// A function as a model sees it.
+/// A function's description and argument schema, as shown to a model.
 #[derive(Debug)]
 pub(super) struct Signature {
     pub(super) description: String,
@@ -28,7 +28,7 @@ pub(super) fn definition<'a>(source: &'a str, name: &str) -> Option<(usize, &'a 
     None
 }
 
-/// Reads a function from its parameters on. An error is a message and its remedy.
+/// Parses a function, starting after its opening parenthesis. An error is a message and its remedy.
 pub(super) fn read(text: &str) -> Result<Signature, (String, &'static str)> {
     let invalid = || {
         (
@@ -110,7 +110,7 @@ fn split_once(text: &str, separator: char) -> Option<(String, &str)> {
     None
 }
 
-/// Maximum depth of brackets, which bounds the recursion over types.
+/// Maximum depth of brackets, which limits the recursion over types.
 const DEPTH_MAX: usize = 16;
 
 fn split(mut text: &str, separator: char) -> Vec<String> {

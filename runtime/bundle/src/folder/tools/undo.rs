@@ -1,4 +1,4 @@
-//! The `undo` setting of a write tool: which tool reverses a call, and where its arguments come from.
+//! The `undo` setting of a write tool: the tool that reverses a call, and the sources of its arguments.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ pub(super) struct UndoFile {
     take: Option<BTreeMap<String, String>>,
 }
 
-/// A message and its remedy.
+/// An error message and its remedy.
 type Problem = (String, &'static str);
 
 impl Reader<'_> {
     /// Checks the `undo` of a tool and stores it. All tools must have been read.
     pub(super) fn undo(&mut self, name: &str, line: usize, file: UndoFile) {
         let tools = &self.reading.bundle.tools;
-        // The flaws of either tool's file are already reported.
+        // Errors in either tool's file are already reported.
         let is_broken = !tools.contains_key(&file.tool) && self.files.contains_key(&path_of(&file.tool));
         let Some(tool) = tools.get(name).filter(|_| !is_broken) else {
             return;
@@ -106,7 +106,7 @@ fn resolve(tools: &BTreeMap<String, Arc<OwnTool>>, name: &str, file: UndoFile) -
     })
 }
 
-/// The default `take`: each argument that both tools have.
+/// Returns the default `take`, which passes each argument that both tools have.
 fn same_names(undone: &OwnTool, target: &OwnTool) -> BTreeMap<String, String> {
     let given = properties(&undone.arguments);
     let shared = properties(&target.arguments)
@@ -139,7 +139,7 @@ fn check_source(undone: &OwnTool, source: &str) -> Result<(), Problem> {
     }
 }
 
-/// Returns a hint if a schema lists its properties and this is not one of them.
+/// Returns a hint if the schema lists its properties and `name` is not one of them.
 fn absent(schema: &Value, name: &str) -> Option<String> {
     let known = properties(schema);
     let is_listed = !known.is_empty() || schema["additionalProperties"] == false;

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::{Reader, Source, ToolFile, is_pointer};
 
-/// Headers that have another meaning, in addition to those that no tool may set.
+/// Headers that cannot carry the key because they have another meaning. Others are already forbidden for all tools.
 const RESERVED_HEADERS: [&str; 8] = [
     "accept",
     "accept-encoding",
@@ -38,7 +38,7 @@ const RESERVED_VARIABLES: [&str; 12] = [
     "TRACEPARENT",
 ];
 
-/// How a tool receives the idempotency key of a call.
+/// The way in which a tool receives a call's idempotency key.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct KeyFile {
@@ -48,8 +48,8 @@ pub(super) struct KeyFile {
     /// Program tools: the environment variable that carries the key.
     #[serde(default)]
     variable: Option<String>,
-    /// How long the receiver remembers a key; longer than `seconds_max`. Required for `idempotent_write`, and allowed only
-    /// there.
+    /// The time for which the receiver remembers a key; longer than `seconds_max`. Required for `idempotent_write`, and
+    /// allowed only there.
     #[serde(default)]
     lifetime: Option<Millis>,
 }
@@ -94,7 +94,7 @@ impl Reader<'_> {
         method
     }
 
-    /// Returns how the idempotency key reaches the tool.
+    /// Checks and returns the setting that passes the idempotency key to the tool.
     pub(super) fn key(&mut self, source: &Source<'_>, run: &ToolRun) -> Option<ToolKey> {
         let file = source.file;
         let line = source.at("key");
@@ -164,7 +164,7 @@ impl Reader<'_> {
         self.flaw(source.at("key"), message, remedy);
     }
 
-    /// Returns the probe of a tool that runs like this.
+    /// Checks and builds a tool's probe. `of` is the tool's own program or request.
     pub(super) fn probe(&mut self, source: &Source<'_>, of: &ToolRun) -> Option<Probe> {
         let file = source.file;
         let line = source.at("probe");
@@ -249,7 +249,7 @@ impl Reader<'_> {
     }
 }
 
-/// Why a header cannot carry the key.
+/// Returns the reason why a header cannot carry the key, if any.
 fn header_problem(name: &str, file: &ToolFile) -> Option<&'static str> {
     let is_same = |other: &str| other.eq_ignore_ascii_case(name);
     if !page_url::is_header(name) || RESERVED_HEADERS.into_iter().any(is_same) {
@@ -260,7 +260,7 @@ fn header_problem(name: &str, file: &ToolFile) -> Option<&'static str> {
     }
 }
 
-/// Why a variable cannot carry the key.
+/// Returns the reason why a variable cannot carry the key, if any.
 fn variable_problem(name: &str, file: &ToolFile) -> Option<&'static str> {
     let is_word = name
         .bytes()

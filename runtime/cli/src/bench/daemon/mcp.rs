@@ -1,7 +1,7 @@
-//! `bench mcp`: the daemon's CPU time for a call to a running stdio server, beside that for a call of a built-in tool.
+//! `bench mcp`: the daemon's CPU time for a call to a running stdio server, compared with a call of a built-in tool.
 //!
-//! Every job first starts its server with one call. Jobs that do only that run in turn with both, and their time is subtracted. The
-//! server's own time is not counted.
+//! Every job first starts its server with one call. Jobs that do only that alternate with the other two kinds, and
+//! their time is subtracted. The server's own time is not counted.
 
 use std::iter::repeat_n;
 
@@ -49,9 +49,9 @@ pub struct McpCost {
     pub n: usize,
     /// The daemon's CPU time per call of a server's `read` tool.
     pub cpu_ms_per_call: Spread,
-    /// The same for the built-in `list_files`.
+    /// The CPU time per call of the built-in `list_files`.
     pub built_in_cpu_ms_per_call: Spread,
-    /// The first over the second, repetition by repetition.
+    /// The ratio of an MCP call's CPU time to a built-in call's, per repetition.
     pub ratio_to_built_in: Spread,
 }
 

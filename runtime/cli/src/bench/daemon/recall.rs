@@ -1,7 +1,8 @@
 //! `bench recall`: the recalls and outcomes of external agents over HTTP, with and without many signals.
 //!
-//! Recalls are sent on a fixed schedule and timed from their due time, so a stall counts for every request that it delays. Their
-//! outcomes, and then as many new recalls, are sent as fast as the daemon takes them. Every response waits for a sync to disk.
+//! Recalls are sent on a fixed schedule and timed from their due time, so a stall counts for every request that it
+//! delays. Their outcomes, and then as many new recalls, are sent as fast as the daemon accepts them. Every response
+//! waits for a sync to disk.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::{DaemonOptions, Subject, elapsed_ms, goal, lay_out_files, scope_of};
 use crate::bench::chat::ChatServer;
 use crate::bench::{Spread, parse, quantile};
 
-/// Most requests in flight.
+/// Maximum number of requests in flight.
 const IN_FLIGHT: usize = 64;
 
 /// The latency of recalls and the throughput of outcomes.
@@ -34,23 +35,23 @@ pub struct RecallCost {
     pub lessons_per_recall: Spread,
     /// Median latency of a recall.
     pub recall_ms_p50: Spread,
-    /// Its 99th percentile.
+    /// The 99th percentile of a recall's latency.
     pub recall_ms_p99: Spread,
-    /// The same without signals.
+    /// The 99th percentile without signals.
     pub empty_recall_ms_p99: Spread,
     /// Recalls served per second at full load.
     pub recalls_per_second: Spread,
-    /// The same without signals.
+    /// Recalls served per second without signals.
     pub empty_recalls_per_second: Spread,
     /// Outcomes counted per second.
     pub outcomes_per_second: Spread,
-    /// The same without signals.
+    /// Outcomes counted per second without signals.
     pub empty_outcomes_per_second: Spread,
-    /// The first over the second, repetition by repetition.
+    /// The ratio of the outcome rate with signals to that without, per repetition.
     pub ratio_to_empty: Spread,
 }
 
-/// The figures of one repetition on one daemon.
+/// The measurements of one repetition on one daemon.
 struct Measured {
     lessons_per_recall: f64,
     p50_ms: f64,

@@ -19,10 +19,10 @@ use crate::bench::{Spread, demand_success, lay_out, parse};
 /// Commands in the longer job of a repetition, beyond the first.
 const COMMANDS: u32 = 50;
 
-/// Lines of 63 bytes in a file.
+/// The number of 63-byte lines in a file.
 const LINES: usize = 64;
 
-/// A role that runs as many commands as its goal says. Each changes one file.
+/// A role that runs the number of commands in its goal. Each changes one file.
 const CALLER: &str = r#"read -r task
 count=${task#*\"goal\":\"} && count=${count%%\"*}
 while [ $((count -= 1)) -ge 0 ]; do
@@ -38,13 +38,13 @@ echo '{"finish":"done"}'
 pub struct WorkspaceCost {
     /// `workspace`.
     pub bench: &'static str,
-    /// Files of 4 KiB.
+    /// Number of files, of 4 KiB each.
     pub n: usize,
     /// Time of a job with one command: storing the copy, writing it out, the command, the merge and the patch.
     pub job_ms: Spread,
     /// Time of `cp -R` for the same files.
     pub copy_ms: Spread,
-    /// The first over the second, repetition by repetition.
+    /// The ratio of the job's time to that of `cp -R`, per repetition.
     pub ratio_to_copy: Spread,
     /// Time of each further command.
     pub command_ms: Spread,

@@ -1,7 +1,7 @@
-//! Nodes that have joined one fleet, each with its knowledge behind its links, as daemons have.
+//! An in-process fleet whose nodes each have a knowledge actor and peer links, as daemons do.
 //!
-//! Messages are lost between the knowledge of a node and its links. Rejected: to lose packets of the network, which takes
-//! root, and which TCP turns into delay.
+//! Messages are dropped between a node's knowledge actor and its links. Dropping network packets would require root,
+//! and TCP would turn the loss into delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -41,39 +41,36 @@ use super::broken;
 use crate::boot::{self, random};
 use crate::open_files;
 
-/// Most nodes that keep what they know on the disk: with more, the one disk of this machine would be measured.
+/// The largest fleet that uses stores on disk. With more nodes, the machine's single disk would dominate the results.
 const NODES_ON_DISK: usize = 8;
 
-/// Of this many messages one is lost, where any are.
+/// In lossy mode, one in this many messages is dropped.
 const LOSES_EACH: u128 = 10;
 
-/// How long a node may take to join.
 const TOKEN_MS: u64 = 60_000;
 
-/// After this time something is wrong that no figure should hide.
+/// Exceeding this is an error, so that a fault is not reported as a slow result.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Files that two nodes have open for each other: links for control and for facts, both ends of them, and as many again while
-/// both nodes dial.
+/// File descriptors per pair of nodes: both ends of the control link and the facts link, doubled while both nodes dial.
 const FILES_OF_PAIR: usize = 8;
 
-/// Files that a node has open for itself.
+/// File descriptors per node, excluding links.
 const FILES_OF_NODE: usize = 16;
 
-/// The kind of action that says how a run works.
+/// The action schema of a run's strategy.
 const SCHEMA: &str = "bench_way";
 
-/// A fleet in which every node has links to every other one.
+/// A fully connected fleet.
 pub(super) struct Fleet {
     clock: Arc<dyn Clock>,
     nodes: Vec<Node>,
-    /// How runs work, see [`way`].
+    /// One strategy per run; see [`way`].
     ways: Arc<[Builtin]>,
-    /// Runs so far.
     runs: usize,
     is_on_disk: bool,
     is_lossy: Arc<AtomicBool>,
-    /// Removed when the rest is gone.
+    /// Declared last, so that it is dropped last.
     folder: TempDir,
 }
 
@@ -86,22 +83,22 @@ struct Node {
     task: JoinHandle<()>,
 }
 
-/// How an outcome came to the fleet.
+/// Measurements of one outcome's propagation through the fleet.
 pub(super) struct Seen {
-    /// Milliseconds until recalls on all other nodes have read it.
+    /// Time until recalls on all other nodes have read the outcome.
     pub(super) visible_ms: f64,
-    /// Milliseconds until it was durable on its own node.
+    /// Time until the outcome was durable on its own node.
     pub(super) durable_ms: f64,
-    /// Bytes that its node has sent to each other one meanwhile.
+    /// Bytes that the originating node sent to each peer in that time.
     pub(super) message_bytes: usize,
 }
 
-/// Hands on to the knowledge of a node what its links tell, and notes it.
+/// Forwards link events to a node's knowledge actor, and publishes them to the benchmark.
 struct Observer {
     knowledge: KnowledgeHandle,
-    /// The nodes to which links lead.
+    /// The currently connected peers.
     peers: watch::Sender<BTreeSet<u64>>,
-    /// Changes when a message of another node lies before the knowledge.
+    /// Notified after a peer's message has been passed to the knowledge actor.
     arrivals: watch::Sender<()>,
 }
 
@@ -127,7 +124,7 @@ impl PeerEvents for Observer {
     }
 }
 
-/// Carries the messages of a node, counts their bytes, and loses some where that is asked for.
+/// A transport that counts the bytes sent and, in lossy mode, drops some messages.
 struct Carrier {
     links: Links,
     sent_bytes: AtomicUsize,
@@ -145,7 +142,7 @@ impl Transport for Carrier {
 }
 
 impl Fleet {
-    /// Starts this many nodes, which know enough ways to work for this many runs.
+    /// Starts `count` nodes, with enough built-in strategies for `runs` runs.
     pub(super) async fn start(dir: &Path, count: usize, runs: usize) -> Result<Self, UserError> {
         let files = count * (count - 1) / 2 * FILES_OF_PAIR + count * FILES_OF_NODE;
         open_files::demand(files as u64)?;
@@ -175,7 +172,7 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Has a node join at the address of the one that keeps the authority; the first node makes it.
+    /// Joins a node through `keeper`, the node with the certificate authority. The first node creates the authority.
     async fn enrol(
         &self,
         number: u64,
@@ -192,7 +189,7 @@ impl Fleet {
         join(&folder, address, &token, number, &name, clock).await
     }
 
-    /// Starts a node that has joined.
+    /// Starts an enrolled node.
     async fn add(
         &mut self,
         credentials: Credentials,
@@ -208,7 +205,7 @@ impl Fleet {
         };
         let arguments = KnowledgeArguments {
             builtins: Arc::clone(&self.ways),
-            // A recall of the control arm reads nothing.
+            // A recall in the control group would read nothing.
             params: Params {
                 control_share: 0.0,
                 ..Params::default()
@@ -243,7 +240,8 @@ impl Fleet {
             is_lossy: Arc::clone(&self.is_lossy),
         });
         knowledge.work_for(&[tenant]);
-        // It holds the links from now on, and they hold it: both are stopped in the end, and go with the process.
+        // The knowledge actor and the links now form a reference cycle. Both are stopped at the end, and freed when the
+        // process exits.
         knowledge.begin_exchange(ExchangeArguments {
             transport: Arc::clone(&carrier) as _,
             signatures: Arc::new(credentials),
@@ -272,28 +270,25 @@ impl Fleet {
         Ok(())
     }
 
-    /// How many nodes there are.
     pub(super) const fn len(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Whether they keep what they know on the disk.
     pub(super) const fn is_on_disk(&self) -> bool {
         self.is_on_disk
     }
 
-    /// The clocks of all nodes.
     pub(super) fn clock(&self) -> &dyn Clock {
         &*self.clock
     }
 
-    /// One of ten messages is lost from now on.
+    /// Starts dropping 10 % of messages.
     pub(super) fn lose_messages(&self) {
         self.is_lossy.store(true, Ordering::Relaxed);
     }
 
-    /// Tells the node at this place how the next run works, as the start of a job does. So the kind of task has its name in the
-    /// fleet before there is an outcome, and does not travel with that.
+    /// Contributes the next run's strategy on the node at index `place`, as the start of a job does. The scope's name
+    /// thus reaches the fleet before the outcome, instead of being sent with it.
     pub(super) async fn begin(&self, place: usize) -> Result<(), UserError> {
         let way = way(self.runs);
         let contribution = Contribution {
@@ -314,19 +309,20 @@ impl Fleet {
         Ok(())
     }
 
-    /// Has the next run end well on the node at this place, and waits until all others see that.
+    /// Ends the next run successfully on the node at index `place`, and waits until all other nodes see the outcome.
     pub(super) async fn conclude(&mut self, place: usize) -> Result<Seen, UserError> {
         let run = self.runs;
         let own = &self.nodes[place];
         self.runs += 1;
         let receipt = own.knowledge.recall(question(run)).await?;
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != place);
-        // Each listens from here on: a message may come before the run's own node says that it is done.
+        // Subscribe first: a message may arrive before the run's own node reports completion.
         let looks = others.map(|(_, node)| {
             let arrivals = node.observer.arrivals.subscribe();
             sees(node.knowledge.clone(), run, arrivals)
         });
-        // In a task, as agents ask: the thread of the bench would wait for a core while the nodes are at work on all of them.
+        // Recall from a task, as agents do. The benchmark's thread would have to wait for a core while the nodes use
+        // all of them.
         let mut looking = JoinSet::new();
         looking.spawn(try_join_all(looks));
         let sent_before = own.carrier.sent_bytes.load(Ordering::Relaxed);
@@ -354,12 +350,12 @@ impl Fleet {
         })
     }
 
-    /// Stops all nodes, and removes what they have kept.
+    /// Stops all nodes and deletes their data.
     pub(super) async fn stop(self) -> Result<(), UserError> {
         for node in self.nodes {
             node.carrier.links.clone().stop().await;
             (node.stop)();
-            // What it was asked to keep has been acknowledged by now; how its task ended changes nothing.
+            // All writes have been acknowledged, so the task's result does not matter.
             let _ = node.task.await;
             node.store.close()?;
         }
@@ -368,8 +364,8 @@ impl Fleet {
     }
 }
 
-/// Waits until a recall on a node reads the outcome of a run, and answers when it was made. One begins behind each message
-/// that comes, and does not wait for the one before: receipts are answered when they are durable.
+/// Waits until a recall on a node reads a run's outcome, and returns that recall's timestamp. Each arriving message
+/// starts a recall without waiting for the previous one, because a receipt is returned only once it is durable.
 async fn sees(
     knowledge: KnowledgeHandle,
     run: usize,
@@ -398,7 +394,7 @@ fn late(what: &str) -> UserError {
     UserError::new(&codes::DEFECT, format!("{what} after {PATIENCE:?}"))
 }
 
-/// The kind of task of a run. No other run has the same, so nothing is known of it before.
+/// Returns a scope that is unique to a run, so that there is no prior knowledge of it.
 fn scope(run: usize) -> ScopePath {
     let scope = format!("bench-{run}").parse();
     scope.expect("a word and a number are a name")
@@ -408,7 +404,7 @@ fn way_arguments(run: usize) -> String {
     format!("{{\"run\":{run}}}")
 }
 
-/// The only way to do the task of a run, so that each recall for it is shown that one.
+/// Returns the only strategy for a run's task, so that every recall for the task is shown it.
 fn way(run: usize) -> Builtin {
     Builtin {
         scope: scope(run),
@@ -423,7 +419,7 @@ fn way(run: usize) -> Builtin {
     }
 }
 
-/// What an agent asks before it does the task of a run.
+/// Returns the request that an agent would make before a run's task.
 fn question(run: usize) -> RecallRequest {
     let job_id = JobId::new(0, random());
     let task_id = TaskId::derive(job_id, "bench", None);
@@ -450,7 +446,7 @@ fn question(run: usize) -> RecallRequest {
     }
 }
 
-/// The end of a run that has done everything right.
+/// Returns the report of a run with a perfect score.
 fn success(receipt: Receipt, at: Timestamp) -> RunReport {
     let outcome = Outcome {
         receipt_id: receipt.receipt_id,
@@ -471,7 +467,8 @@ fn success(receipt: Receipt, at: Timestamp) -> RunReport {
     }
 }
 
-/// Whether the way that was shown is known to gain something: before the run nothing was known of it, and zero expected.
+/// Whether the strategy shown has a positive expected gain. Before the run there was no evidence, and the expectation
+/// was zero.
 fn reads_outcome(receipt: &Receipt) -> bool {
     receipt.exposures.iter().any(|exposure| exposure.mean_micro > 0)
 }

@@ -1,4 +1,5 @@
-//! The floor: the same bytes to as many readers over plain connections, without a disk, signatures, encryption or merging.
+//! The floor: sends the same bytes to the same number of readers over plain TCP, without disk, signatures, encryption
+//! or merging.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -14,17 +15,17 @@ use tokio::task::JoinSet;
 
 use super::broken;
 
-/// Connections from one sender to many readers. They end when this is dropped.
+/// Connections from one sender to many readers, closed on drop.
 pub(super) struct PlainConnections {
     message: Vec<u8>,
     streams: Vec<TcpStream>,
-    /// Hears of each reader that has a whole message.
+    /// Receives one notification whenever a reader has read a whole message.
     read: mpsc::Receiver<()>,
     _readers: JoinSet<()>,
 }
 
 impl PlainConnections {
-    /// Opens this many for messages of this length.
+    /// Opens `count` connections for messages of `message_bytes` bytes.
     pub(super) async fn open(count: usize, message_bytes: usize) -> Result<Self, UserError> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
         let listener = listener.map_err(broken)?;
@@ -47,7 +48,7 @@ impl PlainConnections {
         })
     }
 
-    /// Sends a message to all readers; answers how long it takes until the last one has it.
+    /// Sends a message to all readers, and returns the time until the last one has received it.
     pub(super) async fn push(&mut self, clock: &dyn Clock) -> Result<Duration, UserError> {
         let began = clock.mono();
         for stream in &mut self.streams {
@@ -62,7 +63,7 @@ impl PlainConnections {
     }
 }
 
-/// Reads one message after the other, until the connection or the bench ends.
+/// Reads messages until the connection or the benchmark ends.
 async fn read_all(mut stream: TcpStream, message_bytes: usize, has_read: mpsc::Sender<()>) {
     let mut message = vec![0; message_bytes];
     while stream.read_exact(&mut message).await.is_ok() && has_read.send(()).await.is_ok() {}

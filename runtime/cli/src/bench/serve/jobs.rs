@@ -1,4 +1,4 @@
-//! The same jobs, by turns with a daemon and with an embedded node.
+//! Runs the same jobs alternately on a daemon and on an embedded node.
 
 use std::path::Path;
 
@@ -11,55 +11,54 @@ use crate::bench::agents::jobs as agent_jobs;
 use crate::bench::turns::{Taken, Turn, all_at_once, by_turns};
 use crate::bench::{Middle, Spread, noop_job};
 
-/// Who does the same jobs.
 const HOSTS: [Host; 2] = [Host::Daemon, Host::Embedded];
 
-/// The aim: the least share of the embedded rate.
+/// The minimum ratio of the daemon's rate to the embedded node's.
 const AIM_RATIO: f64 = 0.8;
 
-/// The aim: the most further microseconds of processor time for a task.
+/// The maximum extra CPU time per task.
 const AIM_TASK_US: f64 = 5.0;
 
-/// The aim: the most further milliseconds of processor time for a run.
+/// The maximum extra CPU time per agent run.
 const AIM_RUN_MS: f64 = 0.3;
 
-/// One job of many no-op tasks.
+/// The results for one job of many no-op tasks.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ServedTasks {
-    /// Tasks of the job.
+    /// Number of tasks.
     pub n: usize,
-    /// Workers at once.
+    /// Number of concurrent workers.
     pub parallel: usize,
-    /// Tasks a second with a daemon, from the submission of the job to the news of its end.
+    /// The daemon's rate, from the job's submission to the notification of its end.
     pub tasks_per_second: Spread,
-    /// The same with an embedded node.
     pub embedded_tasks_per_second: Spread,
-    /// The daemon's rate as a share of the embedded one, turn by turn.
+    /// The ratio of the daemon's rate to the embedded node's, per round.
     pub ratio_to_embedded: Middle,
-    /// The aim.
+    /// The target.
     pub ratio_to_embedded_min: f64,
-    /// Microseconds of processor time for a task above those of the embedded node, turn by turn.
+    /// The daemon's extra CPU time per task, compared per round.
     pub cpu_us_above_embedded: Middle,
-    /// The aim.
+    /// The target.
     pub cpu_us_above_embedded_max: f64,
 }
 
-/// Many jobs at once, of one agent each: five answers of a model, each of which calls a tool.
+/// The results for many concurrent jobs with one agent each. An agent gets five model responses, each of which calls a
+/// tool.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ServedAgents {
-    /// Agents at once.
+    /// Number of concurrent agents.
     pub agents: usize,
-    /// Milliseconds from submission to the news of the end, the middle of all runs of a repetition.
+    /// The median time from submission to the notification of the end, over a repetition's runs.
     pub run_ms_p50: Spread,
-    /// The same with an embedded node.
     pub embedded_run_ms_p50: Spread,
-    /// How much longer the middle run takes with the daemon, turn by turn. Where the processor is busy, each waits for the others.
+    /// The daemon's extra time for the median run, compared per round. If the CPU is saturated, this includes waiting
+    /// for other runs.
     pub run_ms_above_embedded: Middle,
-    /// Milliseconds of processor time for a run above those of the embedded node, turn by turn.
+    /// The daemon's extra CPU time per run, compared per round.
     pub cpu_ms_above_embedded: Middle,
-    /// The aim.
+    /// The target.
     pub cpu_ms_above_embedded_max: f64,
-    /// Milliseconds of processor time that the caller takes for a run, beside those.
+    /// The caller's CPU time per run, which `cpu_ms_above_embedded` excludes.
     pub caller_cpu_ms: Middle,
 }
 
@@ -85,7 +84,7 @@ pub(super) async fn tasks(pair: &Pair, options: &ServeOptions) -> Result<ServedT
     })
 }
 
-/// Measures agents at once.
+/// Measures concurrent agents.
 pub(super) async fn agents(pair: &Pair, options: &ServeOptions) -> Result<ServedAgents, UserError> {
     let jobs = |documents: &Path| agent_jobs(documents, options.agents);
     let measuring = |host| measure(pair, host, &jobs);
@@ -104,7 +103,7 @@ pub(super) async fn agents(pair: &Pair, options: &ServeOptions) -> Result<Served
     })
 }
 
-/// Has a host carry out jobs at once, which are made for the folder of its documents.
+/// Measures concurrent jobs on `host`. `jobs` builds them from the path of the host's documents.
 async fn measure(
     pair: &Pair,
     host: Host,

@@ -1,4 +1,4 @@
-//! From the start of a daemon to its first work: on an empty data directory, and on one with many open jobs.
+//! Measures a daemon's startup time, with an empty data directory and with many open jobs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,31 +17,30 @@ use crate::bench::{Spread, noop_job};
 use crate::boot::{self, random};
 use crate::config::{Config, Overrides};
 
-/// The aim with an empty data directory.
+/// The target with an empty data directory.
 const AIM_MS: f64 = 100.0;
 
-/// The aim with a hundred thousand open jobs.
+/// The target with 100,000 open jobs.
 const AIM_WITH_JOBS_MS: f64 = 2000.0;
 
-/// Jobs that are written at once, so that they share commits.
+/// Jobs are written concurrently so that they share commits.
 const WRITTEN_AT_ONCE: usize = 1024;
 
-/// How soon a daemon is ready.
+/// The time that a daemon takes to become ready.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Start {
-    /// Milliseconds from the start of the process until `/readyz` says so, with an empty data directory.
+    /// Time from process start until `/readyz` succeeds, with an empty data directory.
     pub ready_ms: Spread,
-    /// The aim.
+    /// The target.
     pub ready_ms_max: f64,
-    /// Jobs that an earlier daemon has left open.
+    /// Number of unfinished jobs left by a previous daemon.
     pub open_jobs: usize,
-    /// The same milliseconds with these.
     pub ready_ms_with_open_jobs: Spread,
-    /// The aim for a hundred thousand of them.
+    /// The target for 100,000 open jobs.
     pub ready_ms_with_open_jobs_max: f64,
 }
 
-/// Measures both.
+/// Measures startup with and without open jobs.
 pub(super) async fn start(pair: &Pair, options: &ServeOptions) -> Result<Start, UserError> {
     let repetitions = options.common.repetitions;
     let mut empty = Vec::new();
@@ -52,7 +51,7 @@ pub(super) async fn start(pair: &Pair, options: &ServeOptions) -> Result<Start, 
     let data_dir = pair.folder.path().join("left");
     leave_open(pair, &data_dir, options.open_jobs).await?;
     let mut left = Vec::new();
-    // Each daemon is killed before it has gone on with more than a few jobs.
+    // Each daemon is killed before it has resumed more than a few jobs.
     for _ in 0..repetitions {
         left.push(ready_ms(pair, options, &data_dir).await?);
     }
@@ -65,7 +64,7 @@ pub(super) async fn start(pair: &Pair, options: &ServeOptions) -> Result<Start, 
     })
 }
 
-/// Starts a daemon on a data directory, and ends it when it is ready.
+/// Starts a daemon on `data_dir`, measures the time until it is ready, and kills it.
 async fn ready_ms(pair: &Pair, options: &ServeOptions, data_dir: &Path) -> Result<f64, UserError> {
     let clock = &pair.embedded.clock;
     let began = clock.mono();
@@ -76,7 +75,7 @@ async fn ready_ms(pair: &Pair, options: &ServeOptions, data_dir: &Path) -> Resul
     Ok(took.as_secs_f64() * 1e3)
 }
 
-/// Leaves jobs in a data directory as a daemon does that is killed when it has taken them in.
+/// Fills a data directory with open jobs, as if a daemon had been killed right after accepting them.
 async fn leave_open(pair: &Pair, data_dir: &Path, jobs: usize) -> Result<(), UserError> {
     let clock = &pair.embedded.clock;
     let overrides = Overrides {
@@ -108,7 +107,7 @@ async fn leave_open(pair: &Pair, data_dir: &Path, jobs: usize) -> Result<(), Use
     };
     let all = stream::iter((0..jobs).map(|_| Ok::<(), UserError>(())));
     all.try_for_each_concurrent(WRITTEN_AT_ONCE, write).await?;
-    // A daemon writes its tables while it runs, so the next one finds them written.
+    // A running daemon updates its query tables, so the next one would find them up to date.
     store.jobs(JobFilter::default()).await?;
     Ok(store.close()?)
 }

@@ -1,8 +1,9 @@
-//! Many watchers of one job: whether each hears all of it, what memory they take, and what they leave of the job's rate.
+//! Measures many watchers of one job: whether each receives every event, their memory, and their effect on the job's
+//! rate.
 //!
-//! The job stands still until all watchers are there, and its journal tells how long its tasks took then. The watchers are bare
-//! connections that look for the ids of events alone: on one machine, clients that read every event would take more of the
-//! processor than the daemon does.
+//! The job is blocked until all watchers have connected, and its journal gives the time that its tasks took after that.
+//! The watchers are raw connections that parse only event ids, because on one machine, clients that decode every event
+//! would use more CPU than the daemon.
 
 use std::path::Path;
 
@@ -25,53 +26,49 @@ use crate::boot::random;
 
 mod heard;
 
-/// The aim: the least share of the rate that the job has without watchers.
+/// The minimum ratio of the watched rate to the unwatched rate.
 const AIM_RATIO: f64 = 0.5;
 
-/// Connections that are made at once.
 const CONNECTED_AT_ONCE: usize = 64;
 
-/// Bytes that a watcher reads at once.
 const READ_BYTES: usize = 16 * 1024;
 
-/// The node whose tasks are measured.
+/// The plan node whose tasks are measured.
 const MEASURED: &str = "work";
 
-/// Watchers of one job of many no-op tasks.
+/// The results for watchers of one job of many no-op tasks.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Watchers {
-    /// Watchers at once.
+    /// Number of concurrent watchers.
     pub clients: usize,
-    /// Events that each of them was to hear, over all repetitions.
+    /// Events that each watcher should have received, over all repetitions.
     pub events_for_each: u64,
-    /// Events that did not come to a watcher, over all of them.
+    /// Summed over all watchers.
     pub events_missed: u64,
-    /// Events that came to a watcher once more, over all of them.
+    /// Summed over all watchers.
     pub events_repeated: u64,
-    /// Tasks a second without watchers, as the job's journal tells it.
+    /// Computed from the timestamps in the job's journal.
     pub unwatched_tasks_per_second: Spread,
-    /// The same with all of them.
     pub watched_tasks_per_second: Spread,
-    /// The watched rate as a share of the other one, pair by pair.
+    /// The pairwise ratio of the watched rate to the unwatched rate.
     pub ratio_to_unwatched: Spread,
-    /// The aim.
+    /// The target.
     pub ratio_to_unwatched_min: f64,
-    /// Bytes by which the daemon's memory grew at most, for each watcher; what its jobs took is in them.
+    /// The daemon's peak memory growth per watcher, including the memory of its jobs.
     pub bytes_per_watcher: f64,
 }
 
-/// One job.
+/// The measurements of one job.
 struct Watched {
     tasks_per_second: f64,
-    /// Frames of its journal.
     frames: u64,
     heard: Vec<Heard>,
 }
 
-/// Measures jobs without and with watchers, by turns.
+/// Measures jobs alternately without and with watchers.
 pub(super) async fn watchers(pair: &Pair, options: &ServeOptions) -> Result<Watchers, UserError> {
     let process = pair.daemon.process();
-    // It warms up.
+    // Warm up.
     once(pair, &options.common, 0).await?;
     let bytes_before = resident_bytes_of(&process);
     let mut turns = Vec::new();
@@ -103,7 +100,7 @@ pub(super) async fn watchers(pair: &Pair, options: &ServeOptions) -> Result<Watc
     })
 }
 
-/// Carries out one job with this many watchers.
+/// Runs one job with this many watchers.
 async fn once(pair: &Pair, common: &BenchOptions, watchers: usize) -> Result<Watched, UserError> {
     pair.server.hold();
     let job_id = submit(&pair.colony, job(common, &pair.documents(Host::Daemon))?).await?;
@@ -124,12 +121,12 @@ async fn once(pair: &Pair, common: &BenchOptions, watchers: usize) -> Result<Wat
     })
 }
 
-/// A job whose tasks begin when an agent has had its answers.
+/// Returns a job whose measured tasks start only after an agent has received its model responses.
 fn job(common: &BenchOptions, documents: &Path) -> Result<JobSpec, UserError> {
     let items: Vec<String> = (0..common.n).map(|index| format!("item {index}")).collect();
     let spec = json!({
         "name": "watched",
-        // Work of the same words would be taken over from the first of them.
+        // Make each goal unique, or later jobs would reuse the first one's work.
         "goal": format!("look around, then do nothing ({:x})", random()),
         "shape": "plan",
         "model": "loopback/m",
@@ -145,7 +142,8 @@ fn job(common: &BenchOptions, documents: &Path) -> Result<JobSpec, UserError> {
     serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-/// From the moment at which the tasks were known to the last frame; a millisecond at least, for frames tell no less.
+/// Returns the time from the measured node's expansion to the last frame. At least 1 ms, the resolution of frame
+/// timestamps.
 fn seconds(frames: &[Frame]) -> f64 {
     let begins = |event: &JobEvent| matches!(event, JobEvent::NodeExpanded { node, .. } if node == MEASURED);
     let begin = frames.iter().find(|frame| frame.events.iter().any(begins));
@@ -156,14 +154,14 @@ fn seconds(frames: &[Frame]) -> f64 {
     took.max(1) as f64 / 1e3
 }
 
-/// A connection on which the events of a job arrive.
+/// A connection that streams a job's events.
 struct Watcher {
     stream: TcpStream,
     heard: Heard,
 }
 
 impl Watcher {
-    /// Asks for all events of a job, and waits until the first ones arrive.
+    /// Requests all events of a job, and waits for the first bytes of the response.
     async fn connect(pair: &Pair, job_id: JobId) -> Result<Self, UserError> {
         let request = format!(
             "GET /v1/jobs/{job_id}/events HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {}\r\n\r\n",
@@ -185,7 +183,7 @@ impl Watcher {
         Err(cut(&answer.lines().next().unwrap_or_default()))
     }
 
-    /// Hears everything until the run of the job has ended.
+    /// Reads events until the job's run has ended.
     async fn hear_all(mut self) -> Result<Heard, UserError> {
         let mut buffer = vec![0; READ_BYTES];
         while !self.heard.has_ended() {

@@ -16,7 +16,7 @@ use crate::setting::Setting;
 use crate::view::exact;
 use crate::{blocking, boot, connect, tables, words};
 
-/// The header of the CSV form; the names are those of the JSON form.
+/// The CSV header, with the same names as the JSON output.
 const COLUMNS: [&str; 13] = [
     "at",
     "tenant",
@@ -33,7 +33,7 @@ const COLUMNS: [&str; 13] = [
     "detail",
 ];
 
-/// `anthill audit calls`.
+/// The arguments of `anthill audit calls`.
 #[derive(Debug, Args)]
 pub struct CallsArguments {
     /// List only calls at or after this time: RFC 3339, a date (midnight UTC), or a duration ago such as `2h`

@@ -1,4 +1,4 @@
-//! The text of a restore's report.
+//! Formats the report of a restore.
 
 use anthill_contracts::ports::identity::KeyRow;
 use anthill_store::backup::{JobChange, JournalChanges, Manifest};

@@ -1,4 +1,4 @@
-//! `anthill bench knowledge`: hands over to the lab's program, which is not part of this binary.
+//! `anthill bench knowledge`: delegates to `anthill-lab`, which is a separate executable.
 
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt as _;
@@ -13,7 +13,7 @@ use crate::config::Config;
 
 const PROGRAM: &str = "anthill-lab";
 
-/// Replaces this process with the lab, found beside this program or in `PATH`. Returns only if that fails.
+/// Replaces this process with the lab, found next to this executable or in `PATH`. Returns only on failure.
 pub(super) fn exec(common: &Common, config: &Config, arguments: &KnowledgeBenchArguments) -> UserError {
     let beside = std::env::current_exe()
         .ok()

@@ -1,7 +1,8 @@
-//! What a bundle grants its programs and pages: variables, secrets, hosts, and more than a program usually may.
+//! Collects a bundle's grants to its programs and HTTP tools: environment variables, secrets, hosts and non-default
+//! permissions.
 //!
-//! A bundle asks for them in several files, and the values are those of the person who runs it. So `anthill bundle
-//! show` lists all of them in one table, which people can read before they run a stranger's bundle.
+//! A bundle requests these in several files, and the values come from the person who runs it. `anthill bundle show`
+//! therefore lists them in one table, to be reviewed before running a third-party bundle.
 
 use std::collections::BTreeMap;
 
@@ -18,22 +19,22 @@ use serde_json::{Map, Value, json};
 use super::command;
 use crate::{tables, words};
 
-/// What one role, check or tool is given.
+/// The grants of one role, check or tool.
 #[derive(Debug, Clone, PartialEq, Default, Serialize)]
 pub(super) struct Given {
-    /// Which one it is.
+    /// A label for the role, check or tool.
     to: String,
-    /// Variables of the runtime's environment.
+    /// Variables passed from the runtime's environment.
     env: Vec<String>,
-    /// Variables that hold secrets, each with the place of its value.
+    /// Secret environment variables, each with the source of its value.
     secrets: BTreeMap<String, SecretRef>,
-    /// Headers that hold secrets, each with the place of its value.
+    /// Secret HTTP headers, each with the source of its value.
     headers: BTreeMap<String, SecretRef>,
-    /// The host that is sent the headers; nothing where there are none.
+    /// The host that receives `headers`, or `None` if there are none.
     headers_to: Option<String>,
-    /// The hosts that may be asked.
+    /// The hosts that may be contacted.
     hosts: Vec<String>,
-    /// What a program may do, as far as it is not the usual.
+    /// The program's permissions that differ from the defaults.
     may: Map<String, Value>,
 }
 
@@ -103,7 +104,7 @@ impl Given {
         *self == nothing
     }
 
-    /// Its secrets, each with its place, and where a header goes.
+    /// Formats each secret with its source and, for a header, its destination.
     fn secrets_in_words(&self) -> String {
         let variables = self.secrets.iter().map(|(name, of)| format!("{name} = {of}"));
         let host = self.headers_to.as_deref().unwrap_or_default();
@@ -113,7 +114,7 @@ impl Given {
     }
 }
 
-/// What the roles, checks and tools of a bundle are given, of those that are given anything.
+/// Returns the non-empty grants of a bundle's roles, checks and tools.
 pub(super) fn in_bundle(bundle: &Bundle) -> Vec<Given> {
     let bash = bundle.bash.iter();
     let mut all: Vec<Given> = bash
@@ -137,12 +138,12 @@ pub(super) fn in_bundle(bundle: &Bundle) -> Vec<Given> {
         }
     }
     all.retain(|given| !given.is_nothing());
-    // The tools of a server follow each other.
+    // The tools of one MCP server are adjacent, and have the same grants.
     all.dedup();
     all
 }
 
-/// The same as a table.
+/// Formats grants as a table.
 pub(super) fn table(all: &[Given]) -> Table {
     let mut table = tables::table(["GRANTED TO", "VARIABLES", "SECRETS", "HOSTS", "PERMISSIONS"]);
     for given in all {
@@ -154,13 +155,13 @@ pub(super) fn table(all: &[Given]) -> Table {
             given.hosts.join(", "),
             may.collect::<Vec<_>>().join(", "),
         ];
-        // No name may break a line, and look like another row.
+        // A name must not be able to fake a row with a line break.
         table.add_row(row.map(|cell| words::name(&cell).into_owned()));
     }
     table
 }
 
-/// The permits of a program that are not the usual ones.
+/// Returns the permissions that differ from the defaults.
 fn unusual(may: &Permits) -> Map<String, Value> {
     let usual = json!(Permits::default());
     match json!(may) {

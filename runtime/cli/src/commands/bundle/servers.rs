@@ -1,4 +1,4 @@
-//! `anthill bundle install` and `anthill bundle lock`: preparing the MCP servers of a bundle.
+//! `anthill bundle install` and `anthill bundle lock`: prepares the MCP servers of a bundle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::console::{Console, Failure};
 use crate::write_file::whole;
 use crate::{blocking, bundles, notices, tables, words};
 
-/// A tool of the old or the new lock file.
+/// A tool in the old or the new lock file, with its change status.
 #[derive(Serialize)]
 struct Row {
     tool: String,
@@ -74,7 +74,7 @@ pub(super) fn lock(
     let files = Arc::new(reading.files);
     let mut new = Lock::default();
     let mut problems = Vec::new();
-    // A disabled server keeps the effects that a person has chosen.
+    // A disabled server keeps the effect classes that a person has chosen.
     let named = old
         .servers
         .iter()

@@ -1,4 +1,4 @@
-//! The output of a chat for people: a prompt, the text of a reply as it grows, and remarks on lines of their own.
+//! Terminal output of a chat: the prompt, the streamed text of a reply, and notices on separate lines.
 
 use std::io::IsTerminal as _;
 
@@ -24,7 +24,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// Shows the prompt, unless the cursor is already behind one.
+    /// Shows the prompt, unless the current line already has one.
     pub(super) fn prompt(&mut self) -> Result<(), Failure> {
         if self.line != Line::Prompt {
             self.end_line()?;
@@ -34,12 +34,12 @@ impl Screen {
         Ok(())
     }
 
-    /// Notes that the terminal has echoed Enter.
+    /// Records that the terminal has echoed Enter.
     pub(super) const fn echoed_enter(&mut self) {
         self.line = Line::Empty;
     }
 
-    /// Notes that the terminal has echoed `^C`.
+    /// Records that the terminal has echoed `^C`.
     pub(super) const fn echoed_interrupt(&mut self) {
         self.line = Line::Text;
     }
@@ -80,7 +80,7 @@ impl Screen {
         let change = TextChange::between(&self.reply, &text);
         self.reply = text;
         if change.replaces {
-            // It may have scrolled out of reach, so it is not erased.
+            // The old text may have scrolled off the screen, so it is not erased.
             self.remark("[the text above was withdrawn]")?;
         }
         let mut added = change.text.as_str();

@@ -1,4 +1,4 @@
-//! The demo's nodes: daemons of this program, as child processes with their data in a temporary directory.
+//! The demo's nodes: daemons that run as child processes, with their data in a temporary directory.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use super::failed;
 use crate::config;
 
-/// The number of times that a starting daemon is asked whether it is up, and the time between them.
+/// The maximum number of readiness checks of a starting daemon.
 const POLLS_MAX: u32 = 1200;
 const POLL: Duration = Duration::from_millis(50);
 
@@ -23,7 +23,7 @@ pub(super) struct DemoNode {
     dir: PathBuf,
     servers: SocketAddr,
     process: Option<Child>,
-    /// Its API, while it runs.
+    /// The node's API client, while it is running.
     pub(super) colony: Option<Colony>,
 }
 
@@ -38,7 +38,7 @@ impl DemoNode {
         }
     }
 
-    /// Starts two nodes as a fleet, with the commands of the manual.
+    /// Starts two nodes as a fleet, using the documented commands.
     pub(super) async fn start_fleet([one, two]: &mut [Self; 2]) -> Result<(), UserError> {
         let address = one.configure()?.to_string();
         one.run(&["node", "ca", "init", "--name", one.name]).await?;
@@ -50,13 +50,14 @@ impl DemoNode {
         two.start().await
     }
 
-    /// Writes its configuration, and returns the address at which its fleet reaches it.
+    /// Writes the node's configuration, and returns its fleet address.
     fn configure(&self) -> Result<SocketAddr, UserError> {
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
         let fleet = free.map_err(|error| failed("find a free port", &error))?;
         let name = self.name;
         let servers = self.servers;
-        // A random control group would give some runs no lessons, and one person both submits and approves.
+        // Disable the control group, whose runs would get no lessons. Allow self-approval, since one person both
+        // submits and approves.
         let config = format!(
             r#"
             data.dir = "."
@@ -104,11 +105,11 @@ impl DemoNode {
         ))
     }
 
-    /// Kills it as `kill -9` does, and waits until it is gone.
+    /// Kills the node with SIGKILL, and waits for it to exit.
     pub(super) async fn kill(&mut self) {
         self.colony = None;
         if let Some(mut process) = self.process.take() {
-            // It fails only for a process that has ended.
+            // This fails only if the process has already exited.
             let _ = process.kill().await;
         }
     }

@@ -16,7 +16,7 @@ use crate::{bundles, document};
 /// Maximum number of tickets, which keeps the demo short.
 const TICKETS_MAX: usize = 40;
 
-/// Maximum size of their file, so that the lead reads its half in one call.
+/// Maximum size of the tickets file, so that a lead can read its half in one call.
 const TICKETS_BYTES_MAX: u64 = 12_000;
 
 pub(super) struct Project {
@@ -25,7 +25,7 @@ pub(super) struct Project {
 }
 
 impl Project {
-    /// Writes the project into a folder that is missing or empty, and reads the tickets.
+    /// Writes the project to `dir` if that is missing or empty, and reads the tickets.
     pub(super) fn open(dir: &Path, tickets: Option<&Path>) -> Result<Self, UserError> {
         let given = tickets.map(read_tickets).transpose()?;
         if fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none()) {

@@ -1,4 +1,5 @@
-//! The demo's output. In a terminal the live tree is drawn below the story; elsewhere there are only plain lines.
+//! The demo's output. In a terminal, the live supervision tree is drawn below the narration. Otherwise only plain lines
+//! are printed.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -14,14 +15,14 @@ use crate::{blocking, words};
 /// The time after which an unanswered question counts as approved.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
-/// The width of the story's lines, and that of their labels.
+/// The maximum width of a line of narration.
 const WIDTH: usize = 80;
 const LABEL_WIDTH: usize = 10;
 
 pub(super) struct Screen<'a> {
     console: &'a mut Console,
     live: Option<ProgressBar>,
-    /// The lines that the user types, once a question has been asked.
+    /// The user's input lines, which are read from the first question on.
     typed: Option<Receiver<String>>,
 }
 
@@ -36,7 +37,7 @@ impl<'a> Screen<'a> {
         }
     }
 
-    /// Adds a labelled paragraph to the story.
+    /// Prints a labelled, wrapped paragraph.
     pub(super) fn say(&mut self, label: &str, text: &str) -> Result<(), Failure> {
         let width = terminal_size().map_or(WIDTH, |(width, _)| width.min(WIDTH));
         let mut lines = vec![format!("{label:LABEL_WIDTH$}")];
@@ -86,7 +87,7 @@ impl<'a> Screen<'a> {
         self.print(&lines.concat())
     }
 
-    /// Asks in a terminal whether to approve a call. Returns `None` if nobody has answered.
+    /// Prompts for the approval of a call. Returns `None` on a timeout, or if there is no terminal.
     pub(super) async fn ask(&mut self, call: &str) -> Result<Option<bool>, Failure> {
         let Some(live) = self.live.as_ref().filter(|_| std::io::stdin().is_terminal()) else {
             return Ok(None);

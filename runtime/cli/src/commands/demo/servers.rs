@@ -1,4 +1,4 @@
-//! The demo's shop, and the endpoint of its stand-in for a model. Both count the requests that they get.
+//! The HTTP endpoints of the demo's shop and mock model. Both count their requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -21,28 +21,28 @@ use tokio::task::JoinSet;
 use super::failed;
 use super::stand_in::{self, Answer};
 
-/// The stand-in's time for each response, so that people can follow the tree.
+/// The mock model's delay per response, so that the user can follow the tree.
 const LATENCY: Duration = Duration::from_millis(600);
 
 const REQUEST_BYTES_MAX: usize = 1024 * 1024;
 
-/// The requests that the servers have had.
+/// Counts of the requests that the servers have received.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Counts {
-    /// By the name of the node that sent them.
+    /// Model requests, by the name of the sending node.
     pub(super) nodes: BTreeMap<String, NodeCounts>,
-    /// The number of refunds of each order. The shop does not recognize a repeated request.
+    /// The number of refunds per order. The shop does not deduplicate requests.
     pub(super) refunds: BTreeMap<String, u64>,
 }
 
-/// One node's requests to the stand-in.
+/// Counts of one node's requests to the mock model.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct NodeCounts {
     pub(super) calls: u64,
-    /// The tickets to which it wrote a reply.
+    /// The tickets that got a reply.
     #[serde(serialize_with = "as_count")]
     pub(super) tickets: BTreeSet<String>,
-    /// The tickets whose reply it had to write again.
+    /// The tickets whose reply had to be rewritten.
     #[serde(serialize_with = "as_count")]
     pub(super) rejected: BTreeSet<String>,
 }
@@ -79,7 +79,7 @@ impl Servers {
         })
     }
 
-    /// Serves until it is dropped.
+    /// Serves requests until the future is dropped.
     pub(super) async fn serve<T>(&self) -> T {
         let mut connections = JoinSet::new();
         loop {
@@ -142,7 +142,7 @@ fn count(node: &mut NodeCounts, answer: &Answer) {
     }
 }
 
-/// Returns an answer as a stream of the Chat Completions API.
+/// Encodes a response as a Chat Completions event stream.
 fn stream_of(request: &Value, answer: Answer) -> String {
     let turn = request["messages"].as_array().map_or(0, Vec::len);
     let (delta, finish) = match answer {

@@ -1,14 +1,14 @@
-//! The demo's stand-in for a model: a few rules that turn one request into one response.
+//! The demo's mock model: a few rules that map one request to one response.
 //!
-//! It has no memory, and does not know the project's check. Like a model, it follows a rule only if the request states it.
+//! It is stateless and has no knowledge of the project's check. Like a real model, it follows a rule only if the
+//! request states it.
 
 use anthill_contracts::job::wait::{DELEGATE, SUBTASK_HEADING};
 use serde_json::{Value, json};
 
-/// The one instruction that it understands, wherever it is in the request. The line follows in quotes.
+/// The only instruction that the mock understands, anywhere in a request. The required line follows in quotes.
 const CLOSING_RULE: &str = "must end with the line ";
 
-/// A response.
 #[derive(Debug)]
 pub(super) enum Answer {
     Calls(Vec<(&'static str, Value)>),
@@ -23,7 +23,7 @@ pub(super) enum Answer {
     },
 }
 
-/// A request of the Chat Completions API.
+/// A Chat Completions request.
 struct Conversation<'a> {
     messages: &'a [Value],
     tools: &'a [Value],
@@ -43,7 +43,7 @@ pub(super) fn answer(request: &Value) -> Answer {
 }
 
 impl Conversation<'_> {
-    /// Reads the tickets unless it was given some, delegates them, and reports.
+    /// Acts as a lead: reads the tickets unless some were assigned, delegates them, and reports.
     fn lead(&self) -> Answer {
         let reports = self.results(DELEGATE);
         if !reports.is_empty() {
@@ -132,14 +132,14 @@ impl Conversation<'_> {
         self.tools.iter().find(|tool| tool["function"]["name"] == name)
     }
 
-    /// Returns the subtask that it was given.
+    /// Returns the subtask in the request, if there is one.
     fn assignment(&self) -> Option<String> {
         let first = text_of(self.messages.iter().find(|message| message["role"] == "user")?);
         let (_, task) = first.split_once(SUBTASK_HEADING)?;
         Some(task.split("\n\n").next()?.trim().to_owned())
     }
 
-    /// Returns the results of its calls of a tool.
+    /// Returns the results of earlier calls of `tool`.
     fn results(&self, tool: &str) -> Vec<String> {
         let calls = self
             .messages
@@ -172,7 +172,7 @@ fn text_of(message: &Value) -> String {
     }
 }
 
-/// Returns a tool's result without the tags around it.
+/// Strips the tags around a tool's result.
 fn unfenced(result: &str) -> String {
     let lines = result
         .lines()

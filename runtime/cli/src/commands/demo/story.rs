@@ -22,26 +22,26 @@ use super::servers::SharedCounts;
 use crate::console::Failure;
 use crate::words;
 
-/// The time between two looks at the nodes.
+/// The interval at which the nodes are polled.
 const TICK: Duration = Duration::from_millis(150);
 
-/// The time for which a killed node stays down, so that people see it.
+/// The time that a killed node stays down, so that the user notices.
 const DOWNTIME: Duration = Duration::from_millis(1500);
 
-/// The number of ticks for which the second node is given time to receive the lessons.
+/// The maximum number of polls while waiting for the second node to receive the lessons.
 const GOSSIP_TICKS_MAX: u32 = 100;
 
 pub(super) struct Story<'a> {
     screen: Screen<'a>,
     counts: Arc<SharedCounts>,
-    /// The things that are done or told only once.
+    /// Keys of the one-time actions and messages that have already happened.
     past: BTreeSet<String>,
 }
 
-/// A job that is being watched.
+/// A running job, and the next frame to read from its journal.
 struct Watched {
     job_id: JobId,
-    /// The position of its node.
+    /// The index of the job's node.
     node: usize,
     next_seq: u64,
 }
@@ -85,7 +85,7 @@ impl<'a> Story<'a> {
         )
     }
 
-    /// Runs a job to its end. The first node's job meets the faults.
+    /// Runs a job to completion. Faults are injected only into the first node's job.
     async fn run(&mut self, nodes: &mut [DemoNode; 2], node: usize, spec: JobSpec) -> Result<JobId, Failure> {
         let job_id = colony(&nodes[node])?
             .control
@@ -141,7 +141,8 @@ impl<'a> Story<'a> {
         }
     }
 
-    /// Crashes an agent that delegates to nobody. Later, once a reply is written or only approvals are left, kills the node.
+    /// Crashes an agent that has no subordinates. Later, once a reply is written or only approvals remain, kills the
+    /// node.
     async fn disturb(
         &mut self,
         nodes: &mut [DemoNode; 2],
@@ -162,7 +163,7 @@ impl<'a> Story<'a> {
             .rfind(is_clerk)
             .filter(|_| !self.past.contains("crash"))
         {
-            // It may have ended meanwhile, and then another one is crashed.
+            // If the agent has already exited, a later poll picks another.
             if colony(&nodes[0])?
                 .control
                 .crash(clerk.id.clone().unwrap_or_default())
@@ -201,7 +202,7 @@ impl<'a> Story<'a> {
         Ok(())
     }
 
-    /// Approves a refund, which only the demo's shop gets. Any other call is one that the user has added, and is denied.
+    /// Approves a refund, which only reaches the demo's shop. Any other call was added by the user, and is denied.
     async fn approve(&mut self, api: &Colony, call: &CallView) -> Result<(), Failure> {
         let Some(approval) = &call.row.approval else {
             return Ok(());
@@ -209,7 +210,7 @@ impl<'a> Story<'a> {
         let name = describe(call);
         let mut answer = Some(false);
         if call.row.tool == "refund" {
-            // Only the first is a question, so that other tickets cannot prolong the demo.
+            // Prompt only for the first refund, so that more tickets do not prolong the demo.
             answer = if self.past.insert("question".to_owned()) {
                 self.screen.ask(&name).await?
             } else {
@@ -228,7 +229,7 @@ impl<'a> Story<'a> {
         self.screen.say("approval", &text)
     }
 
-    /// Tells the first event of each kind that the story is about.
+    /// Prints the first journal event of each kind that the demo illustrates.
     async fn narrate(&mut self, api: &Colony, job: &mut Watched) -> Result<(), Failure> {
         let frames = api.jobs.frames(job.job_id, job.next_seq, 1000).await?;
         job.next_seq = frames.last().map_or(job.next_seq, |frame| frame.seq + 1);
@@ -261,7 +262,7 @@ impl<'a> Story<'a> {
         Ok(())
     }
 
-    /// Waits until the second node has what the first has learned.
+    /// Waits until the second node has received the first node's lessons.
     async fn share(&mut self, nodes: &[DemoNode; 2], job_id: JobId) -> Result<(), Failure> {
         let learned = colony(&nodes[0])?.jobs.lessons(job_id).await?.learned;
         let lessons = words::counted(learned.len() as u64, "lesson");

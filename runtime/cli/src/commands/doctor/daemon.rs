@@ -1,4 +1,4 @@
-//! `anthill doctor --server`: is a daemon well, and if not, what is to be done.
+//! `anthill doctor --server`: checks a daemon's health, and suggests fixes.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -16,16 +16,16 @@ use crate::commands::tenant::on_disk;
 use crate::console::{Console, Failure};
 use crate::{blocking, boot, connect, words};
 
-/// Exit code where something keeps the daemon from its work.
+/// The exit code if a problem prevents the daemon from working.
 const UNWELL: u8 = 7;
 
-/// Facts that a node may be behind another one without a warning: some are always on their way.
+/// The replication lag, in facts, that triggers a warning. Some facts are always in transit.
 const FACTS_BEHIND: u64 = 1000;
 
-/// How long before its end a warning is given of a node's certificate, in milliseconds. It is renewed three days earlier.
+/// Warn if a node's certificate expires within this time. Renewal is due three days before that.
 const CERTIFICATE_LEFT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Asks the daemon, shows what it says, and answers with the exit code.
+/// Queries the daemon, prints the results, and returns the exit code.
 pub(super) fn doctor(common: &Common, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     blocking::block_on(async {
@@ -39,23 +39,18 @@ pub(super) fn doctor(common: &Common, console: &mut Console) -> Result<u8, Failu
     })
 }
 
-/// What a daemon says of itself, of the work that it holds back, of its tenants and of its fleet.
+/// A daemon's health, holds, degradation levels, tenants and fleet.
 #[derive(Debug, Clone)]
 pub(in crate::commands) struct Report {
-    /// How it is.
     pub(in crate::commands) health: Health,
-    /// What is held back.
     pub(in crate::commands) holds: Result<Vec<Hold>, UserError>,
-    /// What goes on with less.
     pub(in crate::commands) levels: Result<Vec<Degradation>, UserError>,
-    /// What tenants do and spend.
     pub(in crate::commands) tenants: Result<Vec<TenantRow>, UserError>,
-    /// The nodes of its fleet.
     pub(in crate::commands) nodes: Result<Vec<FleetNode>, UserError>,
 }
 
 impl Report {
-    /// Asks a daemon. One that does not tell how it is tells nothing else.
+    /// Queries a daemon. Fails if the health query does; other errors are stored in their fields.
     pub(in crate::commands) async fn of(colony: &Colony) -> Result<Self, UserError> {
         Ok(Self {
             health: colony.upkeep.health().await?,
@@ -66,7 +61,7 @@ impl Report {
         })
     }
 
-    /// What is well and what is not, with commands that are called like this.
+    /// Evaluates the report. `call` formats the suggested commands.
     pub(in crate::commands) fn checks(&self, call: &Call, now: Timestamp) -> Vec<Check> {
         let mut checks = health(&self.health, call);
         checks.extend(listed("holds", &self.holds, |hold| Some(held(hold, call))));
@@ -104,7 +99,8 @@ fn health(health: &Health, call: &Call) -> Vec<Check> {
     checks
 }
 
-/// Whether tokens of an identity provider can be checked. Callers with keys do without it, so the daemon is well either way.
+/// Checks that an identity provider's tokens can be verified. At worst a warning, because callers with API keys are
+/// unaffected.
 fn reached(provider: &IdentityProvider) -> Check {
     let name = format!("tokens of {}", provider.name);
     match &provider.trouble {
@@ -119,7 +115,7 @@ fn reached(provider: &IdentityProvider) -> Check {
     }
 }
 
-/// What is to be told of some rows. A daemon that cannot list them is not well, and says why.
+/// Maps rows to checks, or returns one failed check if the daemon could not list them.
 fn listed<T>(name: &str, rows: &Result<Vec<T>, UserError>, tell: impl Fn(&T) -> Option<Check>) -> Vec<Check> {
     match rows {
         Ok(rows) => rows.iter().filter_map(tell).collect(),
@@ -133,7 +129,7 @@ fn held(hold: &Hold, call: &Call) -> Check {
     let detail = with_reason(detail, &hold.because);
     let next = format!("resume {}{}", hold.scope, option_for(hold.tenant.as_ref()));
     let next = call.command(&next);
-    // Callers of one tenant read of these as well.
+    // Callers restricted to one tenant also see these holds.
     let who = match (&hold.tenant, &hold.scope) {
         (None, Scope::All | Scope::Tenant(_) | Scope::Provider(_)) => {
             ", which only an operator of all tenants may run"
@@ -167,11 +163,12 @@ fn with_reason(detail: String, because: &str) -> String {
     if because.is_empty() {
         return detail;
     }
-    // Operators of tenants write it: on one line it cannot pass for another check.
+    // Tenant operators write this text. Forcing it onto one line prevents it from faking another check.
     format!("{detail}: {}", words::name(because))
 }
 
-/// A tenant that has spent nine tenths of a budget: its next call may be refused, because it could cost more than is left.
+/// Warns if a tenant has spent 90 % of a budget. Its next call may be rejected, because it could cost more than
+/// remains.
 fn at_limit(row: &TenantRow, call: &Call) -> Option<Check> {
     let (period, dimension) = nearly_spent(&row.budget, [&row.hour, &row.today, &row.month])?;
     let period = period.as_str();
@@ -188,7 +185,7 @@ fn at_limit(row: &TenantRow, call: &Call) -> Option<Check> {
     ))
 }
 
-/// A tenant that may not begin another job, because its jobs take all the room that they may.
+/// Warns if a tenant's jobs have used up its disk quota, so that it cannot start another.
 fn full(row: &TenantRow, call: &Call) -> Option<Check> {
     row.bytes_max.filter(|most| row.bytes >= *most)?;
     let taken = on_disk(row);
@@ -202,7 +199,7 @@ fn full(row: &TenantRow, call: &Call) -> Option<Check> {
     Some(Check::new(&format!("tenant {tenant}"), Verdict::Warning, detail))
 }
 
-/// What is to be told of the fleet, where the daemon belongs to one.
+/// Checks the fleet, if the daemon belongs to one.
 fn fleet(nodes: &Result<Vec<FleetNode>, UserError>, now: Timestamp) -> Vec<Check> {
     let nodes = match nodes {
         Ok(nodes) => nodes,
@@ -227,8 +224,8 @@ fn fleet(nodes: &Result<Vec<FleetNode>, UserError>, now: Timestamp) -> Vec<Check
     vec![Check::new("fleet", Verdict::Good, detail)]
 }
 
-/// A node of the fleet that is away or behind, or will be. One that was revoked is to be away, and what is not known of others
-/// has a reason that is told of this node.
+/// Warns about a node that is unreachable or lagging, or whose certificate is expiring. Revoked nodes are expected to
+/// be down. If other nodes' state is unknown, the cause is reported on the local node.
 fn in_fleet(node: &FleetNode, now: Timestamp) -> Option<Check> {
     let why = node.problem.as_deref().unwrap_or_default();
     let link = match node.state {

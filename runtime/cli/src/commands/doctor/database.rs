@@ -1,4 +1,4 @@
-//! The checks of a cluster's database.
+//! The doctor's checks of a cluster's database.
 
 use super::{Check, Verdict};
 use crate::config::ClusterConfig;
@@ -7,7 +7,7 @@ use crate::{blocking, boot};
 
 const NAME: &str = "database";
 
-/// Checks the database that the flag or the environment names, if any.
+/// Checks the database given by `--store` or the environment, if there is one.
 pub(super) fn checks(flag: Option<&str>) -> Result<Vec<Check>, Failure> {
     let Some(url) = ClusterConfig::store_of(flag)? else {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! `anthill doctor --model`: one real request with a tool and a schema.
+//! `anthill doctor --model`: tests a model with up to two real requests that have a tool and a schema.
 
 use std::sync::Arc;
 
@@ -19,15 +19,15 @@ use crate::{blocking, boot, words};
 
 const TOOL: &str = "report";
 
-/// Asks the model, and returns what works and what it cost.
+/// Calls the model, and reports which features work and what the test cost.
 pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<Check>, Failure> {
-    // A person is waiting, and each retry may be billed.
+    // Disable retries: the user is waiting, and each one may be billed.
     let mut config = config.clone();
     config.models.providers = config.models.all_providers();
     for provider in config.models.providers.values_mut() {
         provider.retries_max = 0;
     }
-    // Another check has reported what is wrong with the configuration.
+    // Another check has already reported the configuration error.
     let Ok(models) = boot::models(&config, boot::clock()) else {
         return Ok(Vec::new());
     };
@@ -52,7 +52,8 @@ pub(super) fn probe(config: &Config, model: &ModelName) -> Result<Vec<Check>, Fa
     })
 }
 
-/// Asks once, and again without the schema if no tool was called: some servers cannot do both at once.
+/// Sends a test request, and repeats it without the schema if no tool was called, because some servers cannot handle
+/// both at once.
 async fn ask(
     provider: &dyn Provider,
     model: &ModelName,

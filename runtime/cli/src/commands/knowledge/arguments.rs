@@ -1,4 +1,4 @@
-//! What is typed after `anthill knowledge`.
+//! The command-line arguments of `anthill knowledge`.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::commands::key::EvidenceFlag;
 
-/// `anthill knowledge`.
+/// The subcommands of `anthill knowledge`.
 #[derive(Debug, Subcommand)]
 pub enum KnowledgeCommand {
     /// Get lessons and a receipt for a task of your own agent
@@ -97,7 +97,7 @@ pub enum KnowledgeCommand {
     },
 }
 
-/// `anthill knowledge recall`.
+/// The arguments of `anthill knowledge recall`.
 #[derive(Debug, Args)]
 pub struct RecallArguments {
     /// The task, in words
@@ -122,7 +122,7 @@ pub struct RecallArguments {
     pub tenant: Option<TenantId>,
 }
 
-/// `anthill knowledge outcome`.
+/// The arguments of `anthill knowledge outcome`.
 #[derive(Debug, Args)]
 pub struct OutcomeArguments {
     /// The receipt that `recall` printed
@@ -153,7 +153,7 @@ pub struct OutcomeArguments {
     pub answer: Option<String>,
 }
 
-/// `anthill knowledge pin` and `unpin`.
+/// The arguments of `anthill knowledge pin` and `unpin`.
 #[derive(Debug, Args)]
 pub struct PinArguments {
     /// Signal ID or ID prefix
@@ -163,13 +163,13 @@ pub struct PinArguments {
     pub tenant: Option<TenantId>,
 }
 
-/// Parses a number that JSON can carry.
+/// Parses a finite number, since JSON cannot represent any other.
 fn number(text: &str) -> Result<f64, &'static str> {
     let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
     number.ok_or("expected a number such as 0.5")
 }
 
-/// Which signals are listed.
+/// The arguments of `anthill knowledge list`.
 #[derive(Debug, Args)]
 pub struct ListFilter {
     /// List only signals in this state
@@ -186,7 +186,7 @@ pub struct ListFilter {
     pub limit: u32,
 }
 
-/// `anthill knowledge query`.
+/// The arguments of `anthill knowledge query`.
 #[derive(Debug, Args)]
 pub struct QueryArguments {
     /// Kind of task, such as `read/markdown`
@@ -212,13 +212,13 @@ pub struct QueryArguments {
     pub run: u64,
 }
 
-/// `anthill knowledge contribute`.
+/// The arguments of `anthill knowledge contribute`.
 #[derive(Debug, Args)]
 pub struct ContributeArguments {
     /// Kind of task, such as `read/markdown`
     #[arg(value_name = "SCOPE")]
     pub scope: ScopePath,
-    /// What it says.
+    /// The signal's text and polarity.
     #[command(flatten)]
     pub says: Says,
     /// Parse the text as the JSON arguments of this kind of action, such as `guard`
@@ -238,7 +238,7 @@ pub struct ContributeArguments {
     pub tenant: Option<TenantId>,
 }
 
-/// Advice or a warning.
+/// A lesson's text, as either advice or a warning.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct Says {
@@ -257,15 +257,15 @@ impl Says {
             Some(text) => (Polarity::Do, text),
             None => (Polarity::Avoid, self.avoid.unwrap_or_default()),
         };
-        // A shell puts the whole file there, with the mark at its beginning.
+        // With `$(cat FILE)`, the text may start with the file's byte order mark.
         (polarity, without_mark(&text).to_owned())
     }
 }
 
-/// `anthill knowledge revoke`.
+/// The arguments of `anthill knowledge revoke`.
 #[derive(Debug, Args)]
 pub struct RevokeArguments {
-    /// What is revoked.
+    /// The signals to revoke.
     #[command(flatten)]
     pub what: Revoked,
     /// Also erase the content; this cannot be undone
@@ -276,7 +276,7 @@ pub struct RevokeArguments {
     pub tenant: Option<TenantId>,
 }
 
-/// What is revoked.
+/// The signals to revoke. Exactly one field is set.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct Revoked {
@@ -294,12 +294,10 @@ pub struct Revoked {
     pub everything_of: Option<TenantId>,
 }
 
-/// `KEY=VALUE`.
+/// A `KEY=VALUE` argument.
 #[derive(Debug, Clone)]
 pub struct Pair {
-    /// The key.
     pub key: String,
-    /// The value.
     pub value: String,
 }
 
@@ -315,7 +313,7 @@ impl std::str::FromStr for Pair {
     }
 }
 
-/// States of a signal, as words of the command line.
+/// A signal state, as a command-line value.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum SignalStateFilter {
     /// New, and waiting for the outcomes of runs that use it
@@ -339,7 +337,7 @@ impl From<SignalStateFilter> for SignalState {
     }
 }
 
-/// How far a signal may travel: `private`, `tenant`, `group:NUMBER` or `public`.
+/// A signal's visibility: `private`, `tenant`, `group:NUMBER` or `public`.
 #[derive(Debug, Clone, Copy)]
 pub struct ShareFlag(Visibility);
 
@@ -366,7 +364,7 @@ impl From<ShareFlag> for Visibility {
     }
 }
 
-/// A share of success, 0 to 1.
+/// A success rate from 0 to 1.
 #[derive(Debug, Clone, Copy)]
 pub struct QualityFlag(pub Quality);
 

@@ -1,4 +1,4 @@
-//! Prints the gain against the control group, by kind and over time.
+//! Prints the gain over the control group, by kind of task and over time.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -9,7 +9,7 @@ use anthill_contracts::knowledge::usage::{KindCost, WorkCost};
 use crate::console::{Console, Failure};
 use crate::{tables, words};
 
-/// Most kinds in the table.
+/// Maximum number of kinds in a table.
 const KINDS_MAX: usize = 20;
 
 pub(super) fn show(benefit: &Benefit, console: &mut Console) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! `anthill knowledge recall`, `outcome` and `propose`: the calls of an agent that anthill does not run.
+//! `anthill knowledge recall`, `outcome` and `propose`: the commands for agents that run outside anthill.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::external::{
@@ -117,7 +117,8 @@ pub(super) async fn propose(
     Ok(0)
 }
 
-/// Prints the share of external agents' receipts that were reported, for each group that has any.
+/// Prints the percentage of external agents' receipts that got an outcome, for the treated and the control group if
+/// they have any.
 pub(super) fn show_reporting(reporting: &Reporting, console: &mut Console) -> Result<(), Failure> {
     let arms = [
         ("reported, treated", reporting.treated),

@@ -1,4 +1,4 @@
-//! The life of one signal: where it was born, where it was shown, whom it helped.
+//! `anthill knowledge show`: prints a signal's origin, exposures and effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,14 @@ use super::{says, signed};
 use crate::console::{Console, Failure};
 use crate::{tables, words};
 
-/// What the numbers in facts stand for, as far as that is known here.
+/// The locally known names for the numeric node and tenant IDs in facts.
 pub(super) struct Names {
-    /// Nodes.
     pub(super) nodes: BTreeMap<u64, String>,
-    /// Tenants.
     pub(super) tenants: BTreeMap<u128, TenantId>,
 }
 
 impl Names {
-    /// Who has said something.
+    /// Formats the author of a fact.
     fn author(&self, origin: Origin) -> String {
         if origin == Origin::BUILTIN {
             return "built-in".to_owned();
@@ -32,7 +30,7 @@ impl Names {
     }
 }
 
-/// How far a signal may travel, as it is typed.
+/// Formats a visibility as it is typed on the command line.
 fn travels(share: Visibility) -> String {
     match share {
         Visibility::Private => "private".to_owned(),
@@ -42,7 +40,7 @@ fn travels(share: Visibility) -> String {
     }
 }
 
-/// What a guard does to calls.
+/// Describes a guard's effect on tool calls.
 const fn does(guard: &GuardStanding) -> &'static str {
     match guard.mode {
         GuardMode::Advise => "advises agents; calls are allowed",
@@ -51,7 +49,7 @@ const fn does(guard: &GuardStanding) -> &'static str {
     }
 }
 
-/// What the calls have shown that a guard has blocked or let through.
+/// Describes the state of a guard's circuit breaker, and the results of its probes.
 fn breaker(guard: &GuardStanding) -> String {
     let GuardStanding {
         breaker,
@@ -77,7 +75,7 @@ fn breaker(guard: &GuardStanding) -> String {
     )
 }
 
-/// A node by its name, where it has one here, and else by its number.
+/// Returns a node's name if it is known, or else its number in hex.
 fn node(number: u64, names: &BTreeMap<u64, String>) -> String {
     names
         .get(&number)
@@ -85,7 +83,7 @@ fn node(number: u64, names: &BTreeMap<u64, String>) -> String {
         .unwrap_or_else(|| format!("{number:016x}"))
 }
 
-/// The nodes whose runs were shown a signal, each once.
+/// Lists the distinct nodes whose runs were shown a signal.
 fn seen_by(exposures: &[ExposureRow], names: &BTreeMap<u64, String>) -> Option<String> {
     let origins = exposures.iter().flat_map(|row| &row.origins);
     let nodes: BTreeSet<u64> = origins.map(|origin| origin.node).collect();
@@ -93,7 +91,7 @@ fn seen_by(exposures: &[ExposureRow], names: &BTreeMap<u64, String>) -> Option<S
     (!told.is_empty()).then(|| told.join(", "))
 }
 
-/// Prints where a signal comes from, and where runs were shown it.
+/// Prints a signal's origin, and the nodes on which it was shown.
 fn born(life: &Life, names: &Names, console: &mut Console) -> Result<(), Failure> {
     let Life { row, author, .. } = life;
     let born = match life.born_in {
@@ -112,7 +110,7 @@ fn born(life: &Life, names: &Names, console: &mut Console) -> Result<(), Failure
     Ok(())
 }
 
-/// Prints a life.
+/// Prints a signal's history.
 pub(super) fn show(told: &SignalLife, names: &Names, console: &mut Console) -> Result<u8, Failure> {
     let SignalLife { life, guard } = told;
     if console.is_json() {

@@ -1,4 +1,4 @@
-//! `anthill knowledge query`: what a run would be shown now, and which model it would be given.
+//! `anthill knowledge query`: shows the signals and the model that a run would get now.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use crate::console::{Console, Failure};
 use crate::setting::Setting;
 use crate::tables;
 
-/// As many rows as a list may have: any signal may have been considered.
+/// The largest allowed limit for a list, since any signal may have been considered.
 const ALL: u32 = 100_000;
 
-/// Answers the question.
+/// Runs the query and prints its result.
 pub(super) async fn perform(
     setting: &Setting,
     asked: QueryArguments,

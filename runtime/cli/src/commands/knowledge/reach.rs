@@ -1,14 +1,13 @@
-//! Prints what a revocation has reached.
+//! Prints the impact of a revocation.
 
 use anthill_contracts::knowledge::report::Reach;
 
 use crate::console::{Console, Failure};
 use crate::words;
 
-/// Most lines of one kind for people; `--json` has all of them.
+/// Maximum number of lines per list in text output. `--json` has all entries.
 const LINES_MAX: usize = 20;
 
-/// Prints it.
 pub(super) fn show(reach: &Reach, console: &mut Console) -> Result<u8, Failure> {
     if console.is_json() {
         console.document(reach)?;
@@ -74,7 +73,7 @@ fn lines(head: &str, lines: &[String], console: &mut Console) -> Result<(), Fail
     shown(lines).iter().try_for_each(|line| console.line(line))
 }
 
-/// The first lines, and how many more there are.
+/// Returns the first lines, indented, followed by the number omitted.
 fn shown(lines: &[String]) -> Vec<String> {
     let first = lines.iter().take(LINES_MAX);
     let mut shown: Vec<String> = first.map(|line| format!("  {line}")).collect();

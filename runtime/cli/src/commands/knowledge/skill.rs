@@ -1,4 +1,4 @@
-//! `anthill knowledge skill`: the proven lessons of a scope in the Agent Skills format.
+//! `anthill knowledge skill`: exports the proven lessons of a scope in the Agent Skills format.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,13 +15,13 @@ use super::signed;
 use crate::console::{Console, Failure};
 use crate::{words, write_file};
 
-/// Most lessons of a skill.
+/// Maximum number of lessons in a skill.
 const LESSONS_MAX: usize = 50;
 
 /// The format's limit for a name.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The line by which a file is recognized as an earlier export, which may be replaced.
+/// The line that identifies a file as an earlier export, which may be overwritten.
 const MARK: &str = "  generator: anthill";
 
 pub(super) async fn export(
@@ -112,7 +112,7 @@ fn line(row: &SignalRow, text: &str, scope: &ScopePath) -> String {
     )
 }
 
-/// Returns a name of lowercase letters and digits with single hyphens between them.
+/// Returns a valid skill name: lowercase letters and digits, separated by single hyphens.
 fn name_of(scope: &ScopePath) -> String {
     let words = scope.as_str().split(|c: char| !c.is_ascii_alphanumeric());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).chain(["lessons"]).collect();

@@ -1,4 +1,4 @@
-//! Lessons as a TOML file that people can edit and review.
+//! Exports and imports lessons as a TOML file that people can edit and review.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -48,14 +48,15 @@ struct Entry {
     require: BTreeMap<String, String>,
 }
 
-/// Whether a file's name says that it is text, and it is no binary export under that name.
+/// Whether a file has the extension `.toml` and does not contain a binary export.
 pub(super) fn is_text(file: &Path) -> bool {
     file.extension()
         .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
         && !read_file::bytes(file, SNAPSHOT).is_ok_and(|bytes| bytes.starts_with(SNAPSHOT_MAGIC))
 }
 
-/// Writes the lessons that are in use, in a stable order. Right answers are left out: only their tasks make them usable.
+/// Writes the lessons that are in use, in a stable order. Lessons that store a right answer are omitted, because they
+/// are unusable without their tasks.
 pub(super) async fn export(
     setting: &Setting,
     file: &Path,
@@ -109,7 +110,7 @@ pub(super) async fn export(
     Ok(0)
 }
 
-/// Adds the new and the edited lessons of a file. One that is refused does not stop the others.
+/// Imports the new and edited lessons of a file. A rejected lesson does not stop the others.
 pub(super) async fn import(setting: &Setting, file: &Path, console: &mut Console) -> Result<u8, Failure> {
     let invalid = |problem: &dyn std::fmt::Display| {
         UserError::new(&codes::SIGNAL_REFUSED, format!("{}: {problem}", file.display()))
@@ -205,7 +206,7 @@ impl Entry {
     }
 }
 
-/// A stored lesson.
+/// A lesson that is already in the knowledge base.
 struct Known {
     text: String,
     polarity: Polarity,

@@ -1,8 +1,7 @@
-//! What a daemon is asked for one look at it: how it is, which jobs have stopped, and the part of a long list that is on the
-//! screen.
+//! Polls a daemon for its health, its blocked jobs and the visible part of a long list.
 //!
-//! Of ten thousand jobs those are read that can be seen. The way rejected was to follow the events of jobs: most of them
-//! would be sent for nothing.
+//! Only the visible jobs are read, even if there are thousands. Job events are not streamed, because most of them would
+//! never be shown.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,122 +21,107 @@ use futures::{StreamExt as _, stream};
 use crate::commands::doctor::daemon::Report;
 use crate::ledger;
 
-/// Longest wait for all answers of a look.
+/// The timeout for all requests of one poll.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Milliseconds without a word in its journal after which a running job is asked why. Its answer holds for as long, so none is
-/// older than the last word.
+/// The time without a journal write after which a running job's [`Why`] is queried. The result is cached for the same
+/// time, so it is never older than the last write.
 pub(super) const STILL_MS: u64 = 10_000;
 
-/// The same after which it may hang: as long as the alert `AnthillJobStuck` waits.
+/// The time without a journal write after which a job may be stuck. Matches the `AnthillJobStuck` alert.
 pub(super) const STUCK_MS: u64 = 30 * 60 * 1000;
 
-/// Jobs that are asked at each look whether they hang.
+/// The maximum number of possibly stuck jobs that one poll checks.
 const STUCK_ASKED: usize = 32;
 
-/// Jobs that are asked at once why they are still.
 const ASKED_AT_ONCE: usize = 4;
 
-/// Number of calls that are listed one by one, both of those in doubt and of those that wait for approval.
+/// The maximum number of calls listed for each of two states: in doubt, and waiting for approval.
 pub(super) const CALLS_LISTED: usize = 20;
 
-/// The long list that is on the screen, and from where on.
+/// The list on the screen and the position at which its page starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Part {
-    /// Jobs, the newest first.
+    /// Jobs, newest first.
     Jobs {
-        /// Only those in this state.
         state: Option<JobStatus>,
-        /// Only those whose name, tenant or id has this in it.
+        /// Text that the job's name, tenant or ID must contain.
         search: String,
-        /// Only those that are older than this one.
+        /// The page cursor: only older jobs are listed.
         before: Option<JobId>,
     },
-    /// Tasks of a job.
     Tasks {
-        /// The job.
         job_id: JobId,
-        /// The position of the first one.
+        /// The index of the first task on the page.
         from: u64,
     },
-    /// None.
     Nothing,
 }
 
-/// Why jobs do not move, each with the time at which it was asked. Clones are the same.
+/// A cache of the reasons why jobs are blocked, each with the time of its query. Clones share the cache.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Whys(Arc<Mutex<BTreeMap<JobId, (Timestamp, Why)>>>);
 
-/// What is asked for.
+/// The parameters of one poll.
 #[derive(Debug, Clone)]
 pub(super) struct Wanted {
-    /// The list.
     pub(super) part: Part,
-    /// Most rows of it.
     pub(super) rows: usize,
-    /// The model of the job whose tasks are wanted, where it is known already.
+    /// The model of the job whose tasks are requested, if an earlier poll has read it.
     pub(super) model: Option<ModelName>,
-    /// What earlier looks have left.
     pub(super) whys: Whys,
 }
 
-/// What a daemon has answered.
+/// The results of one poll.
 #[derive(Debug)]
 pub(super) struct Answers {
-    /// When it was asked.
     pub(super) at: Timestamp,
-    /// What it says of itself.
     pub(super) report: Report,
-    /// Jobs that have paused, the newest first.
+    /// Paused jobs, newest first.
     pub(super) paused: Vec<JobView>,
-    /// The first calls that need a person, those in doubt first.
+    /// The first calls that need attention, starting with those in doubt.
     pub(super) calls: Vec<CallView>,
-    /// Jobs that run and may hang, or have lost their lead, with what is known of that.
+    /// Running jobs that may be stuck or have lost their lead.
     pub(super) still: Vec<(JobView, Why)>,
-    /// The list that was asked for.
+    /// The list that was requested.
     pub(super) part: Part,
-    /// What stands in it.
     pub(super) rows: Rows,
 }
 
-/// What stands in a part of a list.
+/// The contents of a [`Part`].
 #[derive(Debug)]
 pub(super) enum Rows {
-    /// Jobs.
     Jobs(JobPage),
-    /// A job with tasks; nothing where it is gone.
+    /// `None` if the job no longer exists.
     Tasks(Option<Box<OpenJob>>),
-    /// Nothing was asked for.
     Nothing,
 }
 
-/// Some jobs, the newest first.
+/// One page of jobs, newest first.
 #[derive(Debug)]
 pub(super) struct JobPage {
-    /// The jobs.
     pub(super) jobs: Vec<JobView>,
-    /// Why those of them do not move that run and have written nothing lately.
+    /// The explanations for those jobs that are running but have written nothing recently.
     pub(super) whys: Vec<Why>,
-    /// The job behind which the next page begins; nothing where there is none.
+    /// The cursor of the next page, if there is one.
     pub(super) next: Option<JobId>,
 }
 
-/// A job that is looked at alone.
+/// The detail view of one job.
 #[derive(Debug)]
 pub(super) struct OpenJob {
-    /// The job.
     pub(super) view: JobView,
-    /// Why it does not move, or what it does.
+    /// The reasons why the job is blocked, or its current activity.
     pub(super) why: Why,
-    /// The model that works where a task names no other one.
+    /// The default model, for tasks that do not name their own.
     pub(super) model: Option<ModelName>,
-    /// Some of its tasks.
+    /// The visible page of tasks.
     pub(super) tasks: Vec<TaskRow>,
     /// Tasks that wait for a person, each with the state of its call.
     pub(super) parked: BTreeMap<TaskId, CallState>,
 }
 
-/// Asks a daemon. One that takes too long counts as away.
+/// Polls a daemon. A timeout is reported as the daemon being unavailable.
 pub(super) async fn ask(colony: &Colony, wanted: Wanted, now: Timestamp) -> Result<Answers, UserError> {
     let told = tokio::time::timeout(PATIENCE, answers(colony, wanted, now)).await;
     told.unwrap_or_else(|_| {
@@ -167,7 +151,8 @@ async fn answers(colony: &Colony, wanted: Wanted, now: Timestamp) -> Result<Answ
     })
 }
 
-/// Returns the first calls that need a person. An older daemon has no ledger, and the rest of its page is still useful.
+/// Returns the first calls that need attention. Errors are ignored, because an older daemon has no effect ledger and
+/// the rest of its page is still useful.
 async fn open_calls(jobs: &dyn JobReads) -> Vec<CallView> {
     let mut calls = Vec::new();
     for state in [CallState::InDoubt, CallState::Waiting] {
@@ -181,7 +166,8 @@ async fn open_calls(jobs: &dyn JobReads) -> Vec<CallView> {
     calls
 }
 
-/// Jobs in a state. Those that need a person may stand behind hundreds that do not.
+/// Returns a filter for a maximum-size page of jobs in `state`, because a job that needs attention may follow hundreds
+/// that do not.
 fn all_in(state: JobStatus) -> JobFilter {
     JobFilter {
         state: Some(state),
@@ -190,7 +176,7 @@ fn all_in(state: JobStatus) -> JobFilter {
     }
 }
 
-/// Jobs that run and may hang or have no lead, those first that have been silent longest.
+/// Returns running jobs that may be stuck or have no lead, longest idle first.
 async fn still(jobs: &dyn JobReads, whys: &Whys, now: Timestamp) -> Result<Vec<(JobView, Why)>, UserError> {
     let mut found = jobs.list(all_in(JobStatus::Running)).await?;
     found.retain(|job| silence(&job.row, now) >= if job.is_led { STUCK_MS } else { STILL_MS });
@@ -206,8 +192,8 @@ async fn still(jobs: &dyn JobReads, whys: &Whys, now: Timestamp) -> Result<Vec<(
 }
 
 impl Whys {
-    /// Why these jobs do not move. Those are asked that have not answered lately, a few at once. One that is gone meanwhile is
-    /// missing.
+    /// Returns why these jobs are blocked. Those without a fresh cache entry are queried, a few at a time. A job whose
+    /// query fails, for example because it no longer exists, is omitted.
     pub(super) async fn of<'a>(
         &self,
         ask: impl Fn(JobId) -> Answer<'a, Why>,
@@ -232,7 +218,7 @@ impl Whys {
     }
 }
 
-/// Milliseconds since a job has written something.
+/// Returns the milliseconds since a job's last journal write.
 fn silence(row: &JobRow, now: Timestamp) -> u64 {
     now.0.saturating_sub(row.updated_at.0)
 }
@@ -247,7 +233,7 @@ async fn rows(jobs: &dyn JobReads, wanted: &Wanted, now: Timestamp) -> Result<Ro
             let filter = JobFilter {
                 state: *state,
                 before: *before,
-                // What a job is called is known when it is read.
+                // The search is applied on the client, so it needs a full page.
                 rows_max: if search.is_empty() {
                     wanted.rows
                 } else {
@@ -289,7 +275,7 @@ async fn page(
     }))
 }
 
-/// Whether a job has this in its name, its tenant's or its id, in small or capital letters. Nothing is in all of them.
+/// Whether a job's name, tenant or ID contains `search`, ignoring case. An empty search matches every job.
 fn is_found(row: &JobRow, search: &str) -> bool {
     let search = search.to_lowercase();
     let id = row.job_id.to_string();
@@ -315,7 +301,8 @@ async fn open(jobs: &dyn JobReads, job_id: JobId, from: u64, wanted: &Wanted) ->
     }))))
 }
 
-/// The model that a job was submitted with. Its first frame tells it, which may be long, so it is read once.
+/// Returns the model that a job was submitted with. Callers cache it, because it comes from the first frame, which can
+/// be large.
 async fn model_of(jobs: &dyn JobReads, job_id: JobId) -> Result<Option<ModelName>, UserError> {
     Ok(jobs.spec(job_id).await?.map(|spec| spec.model.clone()))
 }

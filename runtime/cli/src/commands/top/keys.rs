@@ -1,36 +1,25 @@
-//! Keys, as terminals send them.
+//! Parses terminal input into keys.
 //!
-//! They are read here and not by the library that writes the screen: that one reads on without end where the terminal was
-//! closed, and keeps a processor busy.
+//! The terminal library's reader is not used, because it spins at full CPU once the terminal is closed.
 
-/// A key that was pressed.
+/// A key press.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Key {
-    /// A letter, a digit or a sign.
     Letter(char),
-    /// One row up.
     Up,
-    /// One row down.
     Down,
-    /// Some rows up.
     PageUp,
-    /// Some rows down.
     PageDown,
-    /// To the first row.
     Home,
-    /// Return.
     Enter,
-    /// The tabulator.
     Tab,
-    /// Removes the letter before.
     Back,
-    /// Leaves what is open.
     Escape,
-    /// Ctrl-C, which is a key while the screen is shown.
+    /// Ctrl-C, which arrives as input in raw mode.
     Interrupt,
 }
 
-/// What is sent for keys that are no letters; for some there are two ways.
+/// The byte sequences of special keys. Some keys have several encodings.
 const SEQUENCES: [(&str, Key); 15] = [
     ("\u{1b}[A", Key::Up),
     ("\u{1b}OA", Key::Up),
@@ -49,7 +38,7 @@ const SEQUENCES: [(&str, Key); 15] = [
     ("\u{3}", Key::Interrupt),
 ];
 
-/// The keys in some bytes of a terminal, which sends all bytes of a key at once.
+/// Parses the bytes of one read. Terminals send all bytes of a key together.
 pub(super) fn pressed(bytes: &[u8]) -> Vec<Key> {
     let text = String::from_utf8_lossy(bytes);
     let mut rest = &*text;
@@ -60,7 +49,7 @@ pub(super) fn pressed(bytes: &[u8]) -> Vec<Key> {
             keys.push(*key);
             &rest[sequence.len()..]
         } else if let Some(behind) = rest.strip_prefix("\u{1b}[") {
-            // A key that means nothing here; a letter ends it.
+            // Skip an unknown escape sequence up to its final byte.
             let end = behind.find(|letter: char| matches!(letter, '@'..='~'));
             end.map_or("", |end| &behind[end + 1..])
         } else {

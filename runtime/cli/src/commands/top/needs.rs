@@ -1,4 +1,5 @@
-//! What needs a person: calls to approve or resolve, jobs that ask, hang or have stopped for good, and what the doctor has to say of the daemon.
+//! Collects the items that need a person's attention: calls to approve or resolve, jobs that wait for an answer, are
+//! stuck or will not resume by themselves, and the doctor's findings about the daemon.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +19,17 @@ use crate::view::summary::resume_command;
 use crate::view::{self, exact};
 use crate::{ledger, words};
 
-/// Length of the arguments of a call, in characters.
+/// The maximum length of the preview of a call's arguments.
 const ARGUMENTS_CHARS: usize = 60;
 
-/// Something that a person has to see to.
+/// An item that needs a person's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Need {
-    /// What it is about: the name of a job, or what the doctor has looked at.
+    /// The subject, such as the name of a job or of a doctor's check.
     pub(super) about: String,
-    /// What is the matter, and what to do.
+    /// The problem and its remedy.
     pub(super) text: String,
-    /// The job, where it is about one; the newest of several that have stopped over the same.
+    /// The affected job, if any. Of several jobs with the same cause, the newest.
     pub(super) job_id: Option<JobId>,
 }
 
@@ -41,7 +42,8 @@ impl Need {
         }
     }
 
-    /// Returns the calls in one state, and the command that lists them if there may be more.
+    /// Returns an item for each call in `state`. If there may be more calls, a last item names the command that lists
+    /// them.
     fn of_calls(calls: &[CallView], state: CallState, list: &str, call: &Call) -> Vec<Self> {
         let words = view::call::state(state);
         let need = |view: &CallView| {
@@ -71,13 +73,13 @@ impl Need {
         needs
     }
 
-    /// A job that has paused, and how many more have over the same.
+    /// Returns one item for a paused job and the `more` other jobs with the same cause.
     fn of_jobs(job: &JobView, more: u64, call: &Call) -> Self {
         let row = &job.row;
         let reason = row.reason.map(|reason| reason.to_string());
         let what = row.detail.clone().or(reason);
         let what = what.unwrap_or_else(|| row.status.to_string());
-        // The job's own page has the command that answers its question.
+        // `job show` prints the command that answers the job's question.
         let next = resume_command(row, call);
         let next = next.unwrap_or_else(|| call.command(&format!("job show {}", row.job_id)));
         let (about, text) = if more == 0 {
@@ -100,7 +102,7 @@ impl Need {
         }
     }
 
-    /// A job that runs, where it hangs or no process works on it.
+    /// Returns an item for a running job if it is stuck or no process is working on it.
     fn of_still((job, why): &(JobView, Why), call: &Call) -> Option<Self> {
         let needs_person = |reason: &&Reason| matches!(reason.kind, Kind::Broken | Kind::Left | Kind::Silent);
         let reason = why.reasons.iter().find(needs_person)?;
@@ -112,7 +114,8 @@ impl Need {
     }
 }
 
-/// Everything that needs a person, what keeps the daemon from its work first, then questions.
+/// Returns all items in order of urgency: failed checks, calls, questions, other paused jobs, stalled jobs and
+/// warnings.
 pub(super) fn needs(answers: &Answers, call: &Call) -> Vec<Need> {
     let checks = answers.report.checks(call, answers.at);
     let found = |verdict: Verdict| {
@@ -125,7 +128,7 @@ pub(super) fn needs(answers: &Answers, call: &Call) -> Vec<Need> {
         (CallState::Waiting, "approval list"),
     ];
     let calls = lists.map(|(state, list)| Need::of_calls(&answers.calls, state, list, call));
-    // A job that waits only for its calls is represented by them.
+    // A job that waits only for its calls is already covered by their items.
     let is_listed = |job: &JobView| ledger::is_parked(job.row.reason) && !answers.calls.is_empty();
     let waiting = answers
         .paused
@@ -145,18 +148,18 @@ pub(super) fn needs(answers: &Answers, call: &Call) -> Vec<Need> {
         .collect()
 }
 
-/// Whether a paused job asks a person, or no daemon goes on with it by itself. What an operator holds back is told of as such,
-/// and not job by job.
+/// Whether a paused job waits for a person, or no daemon will resume it automatically. An operator's hold is reported
+/// once, not for each job.
 fn waits_for_person(job: &JobView) -> bool {
     match job.row.reason {
-        // When the time for an answer is over, the job goes on without it.
+        // These count even with a deadline, since the job then continues without the answer.
         Some(ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt) => true,
         Some(ReasonCode::Held) => job.row.obstacle.as_ref().is_some_and(|met| met.needs_person()),
         _ => !job.is_led && job.row.until.is_none(),
     }
 }
 
-/// Jobs that have stopped over the same as one: the first of them, and how many more there are.
+/// Groups jobs by their cause. Returns the first job of each group and the number of others.
 fn joined<'a>(jobs: impl Iterator<Item = &'a JobView>) -> Vec<(&'a JobView, u64)> {
     let mut joined = Vec::<(&JobView, u64)>::new();
     let mut places = BTreeMap::new();
@@ -170,7 +173,8 @@ fn joined<'a>(jobs: impl Iterator<Item = &'a JobView>) -> Vec<(&'a JobView, u64)
     joined
 }
 
-/// What may have stopped other jobs as well: its code, and what its detail names first, such as a provider or a tenant.
+/// Returns a key for a cause that other jobs may share: the error code and the first name in the detail, such as a
+/// provider or a tenant.
 fn cause(row: &JobRow) -> Option<(&'static str, &str)> {
     let is_common = matches!(row.reason, Some(ReasonCode::ModelError | ReasonCode::Held));
     let code = row.code().filter(|_| is_common)?;
@@ -178,7 +182,7 @@ fn cause(row: &JobRow) -> Option<(&'static str, &str)> {
     Some((code.id, detail.split('`').nth(1).unwrap_or(detail)))
 }
 
-/// The name of a job. Those of other tenants may have the same, so that is told as well.
+/// Returns a job's name, with its tenant unless that is the default one. Jobs of different tenants may share a name.
 pub(super) fn named(row: &JobRow) -> String {
     if row.tenant == TenantId::default() {
         row.name.clone()
@@ -187,7 +191,8 @@ pub(super) fn named(row: &JobRow) -> String {
     }
 }
 
-/// Why a job does not move, since when and until when, and what would help it: with commands as they are typed here.
+/// Formats why a job is blocked, with the start and end times and the remedy. Suggested commands are adapted to the
+/// current invocation.
 pub(super) fn in_words(reason: &Reason, call: &Call) -> String {
     let since = reason
         .since

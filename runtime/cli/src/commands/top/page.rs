@@ -1,7 +1,7 @@
-//! The page of `anthill top`: what stands on a screen of some size, or, without one, in one long text.
+//! Renders the page of `anthill top`, for a screen of a given size or as plain text.
 //!
-//! Each line is made here to its last letter, so that the screen and the plain page say the same. Nothing is said by a colour
-//! alone.
+//! Lines are fully formatted here, so that both forms have the same content. Colour never carries information on its
+//! own.
 
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::why::Why;
@@ -22,13 +22,12 @@ use crate::call::Call;
 use crate::commands::{job, node, tenant};
 use crate::{view, words};
 
-/// Lines of the short list of what needs a person, above the other lists.
+/// The maximum number of lines in the attention summary above the other lists.
 const NEEDS_SHOWN: usize = 4;
 
-/// Letters on a line of the plain page, where a table has to end somewhere.
+/// The line width of the plain page, which limits its tables.
 const PLAIN_WIDTH: usize = 160;
 
-/// What keys do.
 const HELP: [&str; 15] = [
     "",
     "  Up, Down, j, k      select a row; its last column is shown in full below",
@@ -79,7 +78,8 @@ const NODES: [Column; 7] = [
     Column::left("PROBLEM", 1, 1),
 ];
 
-/// The columns of some jobs. A narrow screen names their tenants where there are several: jobs of two may have one name.
+/// Returns the columns of the job table. A narrow screen shows the tenant only if there are several, because their jobs
+/// may share a name.
 fn job_columns(page: &JobPage) -> [Column; 8] {
     let mut tenants = page.jobs.iter().map(|job| &job.row.tenant);
     let first = tenants.next();
@@ -100,7 +100,7 @@ fn job_columns(page: &JobPage) -> [Column; 8] {
     ]
 }
 
-/// The page on a screen of this size.
+/// Renders the page for a screen of size `area`.
 pub(super) fn render(state: &State, area: Rect) -> Text<'static> {
     let width = usize::from(area.width);
     let height = usize::from(area.height);
@@ -119,7 +119,7 @@ pub(super) fn render(state: &State, area: Rect) -> Text<'static> {
     Text::from(lines)
 }
 
-/// The page as a text without an end: what needs a person, jobs, tenants and nodes.
+/// Renders the page as plain text of unlimited height: attention items, jobs, tenants and nodes.
 pub(super) fn plain(told: &Told, page: &JobPage) -> Vec<String> {
     let room = Room {
         width: PLAIN_WIDTH,
@@ -145,7 +145,7 @@ pub(super) fn plain(told: &Told, page: &JobPage) -> Vec<String> {
         .collect()
 }
 
-/// How the daemon is, and which lists there are.
+/// Renders the daemon's status and the tab bar.
 fn head(state: &State, width: usize) -> Vec<Line<'static>> {
     let text = state.told.as_ref().map(title);
     let text = text.unwrap_or_else(|| "anthill: connecting to the daemon".to_owned());
@@ -164,7 +164,7 @@ fn title(told: &Told) -> String {
     } = &told.report.health;
     let tenants = told.report.tenants.as_deref().unwrap_or_default();
     let today: u64 = tenants.iter().map(|row| row.today.usd_micro).sum();
-    // In a cluster the health report counts one node's jobs, and the tenants' rows count all.
+    // In a cluster, the health report counts only one node's jobs, while the tenant rows count all of them.
     let jobs = (*jobs).max(tenants.iter().map(|row| row.jobs).sum());
     format!(
         "anthill {version}  up {}  {} running  {} today  {} UTC",
@@ -175,7 +175,7 @@ fn title(told: &Told) -> String {
     )
 }
 
-/// The names of the lists, with brackets around that of the one that is shown.
+/// Renders the names of the views, with the current one in brackets.
 fn lists(state: &State) -> Line<'static> {
     let needs = state.told.as_ref().map_or(0, |told| told.needs.len());
     let named = View::ALL.map(|view| {
@@ -194,7 +194,7 @@ fn lists(state: &State) -> Line<'static> {
     Line::from(Vec::from(named))
 }
 
-/// The first of what needs a person, each on one line.
+/// Renders the first attention items, one line each.
 fn short_needs(state: &State, width: usize) -> Vec<Line<'static>> {
     let needs = state.told.as_ref().map(|told| told.needs.as_slice());
     let needs = needs.unwrap_or_default();
@@ -216,7 +216,7 @@ fn told_of(need: &Need) -> String {
     format!("! {}: {}", words::name(&need.about), words::name(&need.text))
 }
 
-/// The list that is shown, or the job that is open.
+/// Renders the open job, or else the current list.
 fn body(state: &State, room: Room) -> Vec<Line<'static>> {
     let cursor = Some(state.mark());
     if let Some(open) = &state.open {
@@ -255,7 +255,7 @@ fn body(state: &State, room: Room) -> Vec<Line<'static>> {
     })
 }
 
-/// Everything that needs a person, in full. Where it does not fit, the marked one stands first.
+/// Renders all attention items in full. If they do not fit, the list starts at the selected one.
 fn all_needs(needs: &[Need], mark: usize, room: Room) -> Vec<Line<'static>> {
     let mut lines: Vec<Line<'static>> = Vec::new();
     let mut begin = 0;
@@ -283,7 +283,7 @@ fn all_needs(needs: &[Need], mark: usize, room: Room) -> Vec<Line<'static>> {
     lines
 }
 
-/// A job with the reasons why it does not move, and its tasks.
+/// Renders a job, the reasons why it is blocked, and its tasks.
 fn open_job(job: &OpenJob, call: &Call, mark: Option<usize>, room: Room) -> Vec<Line<'static>> {
     let row = &job.view.row;
     let about = format!(
@@ -303,14 +303,14 @@ fn open_job(job: &OpenJob, call: &Call, mark: Option<usize>, room: Room) -> Vec<
     let reasons = job.why.reasons.iter();
     let reasons = reasons.map(|reason| format!("- {}", in_words(reason, call)));
     let reasons = reasons.flat_map(|reason| table::wrapped(&reason, room.width));
-    // The tasks need some room as well.
+    // Leave space for the tasks.
     lines.extend(reasons.map(Line::from).take(room.height / 2));
     let height = room.height.saturating_sub(lines.len());
     lines.extend(table::lines(&TASKS, tasks(job), mark, Room { height, ..room }));
     lines
 }
 
-/// What can be done with the list that is shown.
+/// Renders the key hints for the current view.
 fn foot(state: &State) -> Line<'static> {
     let search = &state.search;
     if state.mode == Mode::Searching {
@@ -357,7 +357,7 @@ fn jobs(page: &JobPage, now: Timestamp) -> Vec<Cells> {
     page.jobs.iter().map(cells).collect()
 }
 
-/// Why a job does not move: as the daemon was asked, else as its journal tells it.
+/// Returns why a job is blocked: the queried reason if there is one, or else the one in its journal.
 fn why_of(view: &JobView, whys: &[Why]) -> String {
     let row = &view.row;
     let asked = whys.iter().find(|why| why.job_id == row.job_id);
@@ -402,7 +402,7 @@ fn tasks(job: &OpenJob) -> Vec<Cells> {
     tree(&job.tasks).into_iter().zip(&job.tasks).map(cells).collect()
 }
 
-/// The names of tasks. Those of a node that works on a list stand below each other, as its branches.
+/// Returns the tasks' names, with the items of a `map` node drawn as branches of that node.
 fn tree(tasks: &[TaskRow]) -> Vec<String> {
     let name = |(place, task): (usize, &TaskRow)| {
         let Some(label) = &task.label else {
@@ -466,7 +466,7 @@ fn nodes(rows: &[FleetNode]) -> Vec<Cells> {
     rows.iter().map(cells).collect()
 }
 
-/// A length of time in its largest unit: `12 s`, `3 min`.
+/// Formats a duration in its largest unit: `12 s`, `3 min`.
 fn short_time(milliseconds: u64) -> String {
     match milliseconds / 1000 {
         seconds @ 0..60 => format!("{seconds} s"),
@@ -476,9 +476,9 @@ fn short_time(milliseconds: u64) -> String {
     }
 }
 
-/// Money in dollars: below one to a tenth of a cent, else to the nearest cent.
+/// Formats a cost in dollars, to a tenth of a cent below one dollar and otherwise to the nearest cent.
 pub(super) fn cost(usd_micro: u64) -> String {
-    // Nothing that has cost something is shown as free.
+    // Round up, so that a non-zero cost never appears free.
     let mills = usd_micro.div_ceil(1000);
     if mills < 1000 {
         return format!("$0.{mills:03}");

@@ -1,7 +1,6 @@
-//! The terminal while `anthill top` has it.
+//! Terminal input and output for `anthill top`.
 //!
-//! What changes on the screen is written, and nothing else. The terminal is given back as it was by a value that goes out of
-//! scope, so also where the command fails or panics.
+//! Only changed cells are redrawn. A drop guard restores the terminal, even if the command fails or panics.
 
 use std::io::{self, PipeReader, PipeWriter, Stdout};
 use std::thread::{Builder, JoinHandle};
@@ -23,13 +22,13 @@ use tokio::sync::mpsc;
 
 use super::keys::{Key, pressed};
 
-/// Reads of the keyboard that may wait to be taken in.
+/// The number of keyboard reads that can be queued.
 const READS: usize = 16;
 
-/// The screen and the keyboard.
+/// The terminal's screen and keyboard.
 pub(super) struct Screen {
     backend: CrosstermBackend<Stdout>,
-    /// What stands on the screen.
+    /// The current contents of the screen.
     shown: Buffer,
     is_coloured: bool,
     keyboard: Keyboard,
@@ -37,7 +36,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// Takes the terminal, to which both standard streams lead.
+    /// Takes over the terminal, which must be connected to both standard input and standard output.
     pub(super) fn open() -> io::Result<Self> {
         let taken = Taken::take()?;
         Ok(Self {
@@ -49,12 +48,11 @@ impl Screen {
         })
     }
 
-    /// Its size now.
     pub(super) fn area(&self) -> io::Result<Rect> {
         Ok(self.backend.size()?.into())
     }
 
-    /// Shows a page of this size.
+    /// Draws a page of size `area`.
     pub(super) fn show(&mut self, page: &Text<'_>, area: Rect) -> io::Result<()> {
         if area != self.shown.area {
             self.backend.clear()?;
@@ -74,16 +72,16 @@ impl Screen {
         Ok(())
     }
 
-    /// Waits for keys; nothing comes where the terminal is gone.
+    /// Waits for keys. Returns `None` if the terminal was closed.
     pub(super) async fn keys(&mut self) -> Option<Vec<Key>> {
         self.keyboard.keys.recv().await
     }
 }
 
-/// A thread that reads the keyboard, and ends when this goes out of scope.
+/// A thread that reads the keyboard until this value is dropped.
 struct Keyboard {
     keys: mpsc::Receiver<Vec<Key>>,
-    /// The thread ends where this one is gone.
+    /// Closing this pipe stops the thread.
     stay: Option<PipeWriter>,
     thread: Option<JoinHandle<()>>,
 }
@@ -106,13 +104,13 @@ impl Drop for Keyboard {
         self.keys.close();
         drop(self.stay.take());
         if let Some(thread) = self.thread.take() {
-            // Where it has panicked, the terminal has to be given back all the same.
+            // Ignore a panic in the thread, because the terminal must still be restored.
             let _ = thread.join();
         }
     }
 }
 
-/// Reads keys until it is stopped, or the terminal is gone.
+/// Reads keys until `stopped` or the terminal is closed.
 fn read(stopped: &PipeReader, keys: &mpsc::Sender<Vec<Key>>) {
     let keyboard = io::stdin();
     loop {
@@ -134,7 +132,7 @@ fn read(stopped: &PipeReader, keys: &mpsc::Sender<Vec<Key>>) {
     }
 }
 
-/// A terminal that was taken. It is given back when this goes out of scope.
+/// Keeps the terminal in raw mode on the alternate screen, and restores it on drop.
 struct Taken;
 
 impl Taken {
@@ -148,7 +146,7 @@ impl Taken {
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        // Where the terminal is gone, there is nothing to give back.
+        // Ignore errors: a closed terminal needs no restoring.
         let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
         let _ = disable_raw_mode();
     }

@@ -1,6 +1,6 @@
-//! What `anthill top` knows and shows: keys and a daemon's answers go in, and what to ask next comes out.
+//! The state of `anthill top`: it consumes keys and poll results, and determines what to poll next.
 //!
-//! Nothing in here waits, asks or reads a clock, so a test presses keys and looks at the page.
+//! It does no I/O and reads no clock, so tests can press keys and inspect the page.
 
 use std::ops::ControlFlow;
 
@@ -15,105 +15,89 @@ use super::needs::{Need, needs};
 use crate::call::Call;
 use crate::commands::doctor::daemon::Report;
 
-/// Most rows of a list that are read at once, however high the screen is.
+/// The maximum number of rows read in one poll, however tall the screen is.
 pub(super) const ROWS_MAX: usize = 200;
 
-/// Rows by which a page goes up or down.
+/// The number of rows that Page Up and Page Down move.
 const PAGE: usize = 10;
 
-/// The lists among which one chooses.
+/// A tab of the live view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum View {
-    /// What needs a person.
     Needs,
-    /// Jobs.
     Jobs,
-    /// Tenants.
     Tenants,
-    /// Nodes of the fleet.
     Nodes,
 }
 
 impl View {
-    /// Every list, in the order of their numbers on the screen.
+    /// All views, in the order of their numbers on the screen.
     pub(super) const ALL: [Self; 4] = [Self::Needs, Self::Jobs, Self::Tenants, Self::Nodes];
 }
 
-/// What keys mean.
+/// The input mode, which determines how keys are interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// They choose what is shown.
     Looking,
-    /// They write what is searched for.
+    /// Keys edit the search text.
     Searching,
     /// Any key closes the help.
     Helping,
 }
 
-/// What a daemon has said last.
+/// The daemon's state at the last successful poll.
 #[derive(Debug)]
 pub(super) struct Told {
-    /// When it was asked.
     pub(super) at: Timestamp,
-    /// What it says of itself.
     pub(super) report: Report,
-    /// What needs a person.
     pub(super) needs: Vec<Need>,
 }
 
-/// A daemon that does not answer.
+/// A period in which the daemon does not respond.
 #[derive(Debug)]
 pub(super) struct Away {
-    /// When it was first asked in vain.
+    /// The time of the first failed poll.
     pub(super) since: Timestamp,
-    /// Why there was no answer the last time.
     pub(super) why: String,
 }
 
-/// The job whose tasks are shown in the place of a list.
+/// The job whose tasks are shown instead of a list.
 #[derive(Debug)]
 pub(super) struct Open {
     job_id: JobId,
-    /// Where the pages of its tasks begin that come behind the first one, up to the one that is shown.
+    /// The start index of each page of tasks after the first, up to the current page.
     pages: Vec<u64>,
     mark: usize,
-    /// The job, once it was read.
+    /// `None` until the job has been read.
     pub(super) job: Option<Box<OpenJob>>,
 }
 
-/// Everything on the screen, and behind it.
+/// The complete state of the live view.
 #[derive(Debug)]
 pub(super) struct State {
-    /// How commands are called that the page names.
+    /// The invocation to use in suggested commands.
     pub(super) call: Call,
-    /// The list that is shown where no job is open.
+    /// The list that is shown unless a job is open.
     pub(super) view: View,
-    /// What keys mean.
     pub(super) mode: Mode,
-    /// Only jobs in this state are listed.
     pub(super) filter: Option<JobStatus>,
-    /// Only jobs that have this in their names are listed.
+    /// Text that a listed job's name, tenant or ID must contain.
     pub(super) search: String,
-    /// What the daemon has said last.
     pub(super) told: Option<Told>,
-    /// Where it does not answer now.
     pub(super) away: Option<Away>,
-    /// The jobs that are listed, once they were read.
+    /// The current page of jobs, or `None` until it has been read.
     pub(super) jobs: Option<JobPage>,
-    /// The job that is open.
     pub(super) open: Option<Open>,
-    /// The jobs behind which the pages of the list begin that come behind the first one, up to the one that is shown.
+    /// The cursor of each page of jobs after the first, up to the current page.
     pages: Vec<JobId>,
-    /// The row that is marked in each list.
+    /// The selected row of each view.
     marks: [usize; View::ALL.len()],
-    /// Rows of the screen.
+    /// The screen height, in rows.
     height: usize,
-    /// What each look leaves to the next ones.
     whys: Whys,
 }
 
 impl State {
-    /// Nothing is known yet, and the newest jobs are wanted.
     pub(super) fn new(call: Call) -> Self {
         Self {
             call,
@@ -132,12 +116,10 @@ impl State {
         }
     }
 
-    /// The screen has this many rows now.
     pub(super) fn fit(&mut self, height: usize) {
         self.height = height.clamp(1, ROWS_MAX);
     }
 
-    /// The part of a long list that is on the screen.
     pub(super) fn part(&self) -> Part {
         match (&self.open, self.view) {
             (Some(open), _) => Part::Tasks {
@@ -153,7 +135,7 @@ impl State {
         }
     }
 
-    /// What is to be asked for now.
+    /// Returns the request for the next poll.
     pub(super) fn wanted(&self) -> Wanted {
         let known = self.open.as_ref().and_then(|open| open.job.as_ref());
         Wanted {
@@ -164,7 +146,7 @@ impl State {
         }
     }
 
-    /// Takes in what the daemon has answered. Of a list that has left the screen meanwhile, nothing is kept.
+    /// Applies the results of a poll. Rows of a list that is no longer visible are discarded.
     pub(super) fn hear(&mut self, answers: Answers) {
         self.away = None;
         let needs = needs(&answers, &self.call);
@@ -187,14 +169,13 @@ impl State {
         });
     }
 
-    /// Takes in that the daemon has not answered. What it has said before stays.
+    /// Records a failed poll. The last snapshot stays on the screen.
     pub(super) fn miss(&mut self, problem: UserError, now: Timestamp) {
         let since = self.away.as_ref().map_or(now, |away| away.since);
         let why = problem.message;
         self.away = Some(Away { since, why });
     }
 
-    /// The row that is marked.
     pub(super) fn mark(&self) -> usize {
         let mark = match &self.open {
             Some(open) => open.mark,
@@ -203,7 +184,7 @@ impl State {
         mark.min(self.last_row())
     }
 
-    /// Takes in a key. It breaks where the command is to end.
+    /// Handles a key. Returns `Break` if the command should exit.
     pub(super) fn press(&mut self, key: Key) -> ControlFlow<()> {
         match (self.mode, key) {
             (_, Key::Interrupt) | (Mode::Looking, Key::Letter('q')) => return ControlFlow::Break(()),
@@ -270,7 +251,7 @@ impl State {
         self.open = None;
     }
 
-    /// Shows jobs from the newest on, as they are chosen now.
+    /// Switches to the first page of jobs, to be read again with the current filter and search.
     fn list_anew(&mut self) {
         self.show(View::Jobs);
         self.pages.clear();
@@ -278,7 +259,7 @@ impl State {
         self.set_mark(0);
     }
 
-    /// Shows some jobs. The one that was marked stays marked, wherever it stands now.
+    /// Replaces the page of jobs. The selected job stays selected, even if its position has changed.
     fn list(&mut self, page: JobPage) {
         let place = self.marked_job().and_then(|marked| {
             let mut ids = page.jobs.iter().map(|job| job.row.job_id);
@@ -318,7 +299,7 @@ impl State {
         }
     }
 
-    /// The position of the last row that was read.
+    /// Returns the index of the last loaded row.
     fn last_row(&self) -> usize {
         let report = self.told.as_ref().map(|told| &told.report);
         let rows = match (&self.open, self.view) {
@@ -346,12 +327,12 @@ impl State {
         if mark > 0 {
             self.set_mark(mark.saturating_sub(rows));
         } else if self.turn_back() {
-            // Its last row, once it is read.
+            // This is clamped to the page's last row once the page is loaded.
             self.set_mark(usize::MAX);
         }
     }
 
-    /// Turns to the page behind the one that is shown, if there is one.
+    /// Moves to the next page, and returns whether there is one.
     fn turn_to_next(&mut self) -> bool {
         if let Some(open) = &mut self.open {
             let Some(job) = &mut open.job else { return false };
@@ -373,7 +354,7 @@ impl State {
         next.is_some()
     }
 
-    /// Turns to the page before the one that is shown, if there is one.
+    /// Moves to the previous page, and returns whether there is one.
     fn turn_back(&mut self) -> bool {
         if let Some(open) = &mut self.open {
             let has_turned = open.pages.pop().is_some();
@@ -389,7 +370,7 @@ impl State {
         has_turned
     }
 
-    /// Marks the first row of the first page.
+    /// Selects the first row of the first page.
     fn begin(&mut self) {
         while self.turn_back() {}
         self.set_mark(0);

@@ -1,38 +1,36 @@
-//! Tables and texts that fit a screen: widths are those of letters as terminals show them.
+//! Lays out tables and text to fit a screen. Widths are measured in terminal columns.
 
 use ratatui::style::{Modifier, Style};
 use ratatui::text::{Line, Span};
 
 use crate::words;
 
-/// Columns of a screen from which on it counts as wide.
+/// The width from which a screen counts as wide.
 const WIDE: usize = 110;
 
-/// Lines that are kept free below a table for the last text of the marked row.
+/// The number of lines reserved below a table for the last cell of the selected row.
 const NOTE_LINES: usize = 2;
 
-/// A row: a text for each column, and how it is shown.
+/// A table row: the text of each column, and the row's style.
 pub(super) type Cells = (Vec<String>, Style);
 
-/// How much may be written.
+/// The space available for rendering, in terminal columns and lines.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
-    /// Letters of a line.
     pub(super) width: usize,
-    /// Lines.
     pub(super) height: usize,
 }
 
-/// A column of a table. The last one that is shown takes what the others leave.
+/// A column of a table. The last visible column takes the remaining width.
 pub(super) struct Column {
     head: &'static str,
-    /// Its width on a narrow screen, and on a wide one; 0 where it is not shown.
+    /// The width on a narrow screen and on a wide one. Zero hides the column.
     widths: [usize; 2],
     is_right: bool,
 }
 
 impl Column {
-    /// A column of words.
+    /// Creates a left-aligned column.
     pub(super) const fn left(head: &'static str, narrow: usize, wide: usize) -> Self {
         Self {
             head,
@@ -41,7 +39,7 @@ impl Column {
         }
     }
 
-    /// A column of numbers.
+    /// Creates a right-aligned column.
     pub(super) const fn right(head: &'static str, narrow: usize, wide: usize) -> Self {
         Self {
             is_right: true,
@@ -50,8 +48,8 @@ impl Column {
     }
 }
 
-/// A table with its head, as far as there is room. The marked row is always shown, and below the table its last text: that has
-/// what the rows leave, and half of the room in any case.
+/// Renders a table's header and as many rows as fit. The selected row is always visible, and its last cell is repeated
+/// below the table. That note may use the lines that the rows leave free, or half of the height if that is more.
 pub(super) fn lines(
     columns: &[Column],
     rows: Vec<Cells>,
@@ -68,7 +66,7 @@ pub(super) fn lines(
     let mut first = 0;
     let mut note = Vec::new();
     if let Some(mark) = mark {
-        // The head, and an empty line before the note.
+        // One line for the header, and a blank one before the note.
         let free = room.height.saturating_sub(2);
         let text = rows.get(mark).and_then(|(texts, _)| texts.last());
         let text = text.into_iter().flat_map(|text| wrapped(text, width));
@@ -90,7 +88,7 @@ pub(super) fn lines(
     [head].into_iter().chain(shown.map(line)).chain(note).collect()
 }
 
-/// The texts of a row below their heads.
+/// Formats a row's cells as one line, aligned to `columns`.
 fn joined(columns: &[Column], texts: &[String], width: usize) -> String {
     let of_screen = usize::from(width >= WIDE);
     let cells = columns.iter().zip(texts);
@@ -110,7 +108,7 @@ fn joined(columns: &[Column], texts: &[String], width: usize) -> String {
     line + &cut(last, rest)
 }
 
-/// A text on one line of at most this width, with a sign where something of it is missing.
+/// Truncates text to one line of at most `width` columns, ending in an ellipsis if anything was removed.
 pub(super) fn cut(text: &str, width: usize) -> String {
     let mut line: String = words::name(text).chars().take(width + 1).collect();
     let Some(room) = width.checked_sub(1) else {
@@ -125,7 +123,7 @@ pub(super) fn cut(text: &str, width: usize) -> String {
     line
 }
 
-/// A text on lines that are not wider than this, but for words that are.
+/// Wraps text at `width`. Longer words are not broken.
 pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in words::name(text).split(' ') {
@@ -142,7 +140,6 @@ pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// Columns of a terminal that a text takes.
 pub(super) fn wide(text: &str) -> usize {
     Span::raw(text).width()
 }

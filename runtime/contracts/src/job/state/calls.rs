@@ -1,4 +1,4 @@
-//! What the model calls of a job add to its state: billing, warnings and fallbacks.
+//! Job state derived from model calls: billing, warnings and fallbacks.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::job::budget::Amount;
 use crate::job::step::{StepKind, StepRecord};
 use crate::ports::model::{Billing, ModelWarning};
 
-/// Maximum number of distinct warnings that a job keeps.
+/// Maximum number of distinct warnings stored per job.
 const WARNINGS_MAX: usize = 16;
 
 /// A task's switch from an unavailable model to its fallback.
@@ -16,14 +16,15 @@ const WARNINGS_MAX: usize = 16;
 pub(super) struct Fallback {
     from: ModelName,
     to: ModelName,
-    /// Whether it applies to the critic alone, so that the worker keeps the model of its conversation.
+    /// Whether the switch applies only to the critic, so that the worker keeps the model of its conversation.
     is_critics: bool,
-    /// Whether the fallback has responded. Until then, a resumed task tries its own model again.
+    /// Whether the fallback has responded. Until it has, a resumed task tries the original model again.
     pub(super) has_responded: bool,
 }
 
 impl TaskState {
-    /// Returns the model that the task or its critic calls in place of this one, which is usually the same.
+    /// Returns the model that the task's worker or critic actually calls: the fallback of `model` if it has switched,
+    /// and otherwise `model`.
     pub fn model_for<'a>(&'a self, model: &'a ModelName, is_critic: bool) -> &'a ModelName {
         let mut own = self
             .fallbacks
@@ -33,19 +34,20 @@ impl TaskState {
         fallback.map_or(model, |fallback| &fallback.to)
     }
 
-    /// Whether the task calls this model as the fallback of another.
+    /// Whether the task has switched to `model` as a fallback.
     pub fn fell_back_to(&self, model: &ModelName) -> bool {
         self.fallbacks.iter().any(|fallback| fallback.to == *model)
     }
 
-    /// Whether a lowered output limit has truncated one of its responses, so that lowering it again would waste money.
+    /// Whether a lowered output limit has truncated one of the task's responses, so that lowering it again would waste
+    /// money.
     pub fn needs_full_limit(&self) -> bool {
         let details = self.steps.iter().filter_map(|step| step.details.as_ref());
         let mut warnings = details.flat_map(|details| &details.warnings);
         warnings.any(|warning| matches!(warning, ModelWarning::LoweredLimitReached { .. }))
     }
 
-    /// Whether a fallback or a truncated prompt makes its work unrepresentative of the model that was chosen.
+    /// Whether a fallback or a truncated prompt makes the task's work unrepresentative of the chosen model.
     pub fn is_impaired(&self) -> bool {
         self.is_truncated || !self.fallbacks.is_empty()
     }
@@ -65,7 +67,7 @@ impl JobState {
         }
         let task = &mut self.tasks[position];
         task.estimated |= step.kind.is_estimated();
-        // A failed try counts as no step.
+        // A failed try is charged zero steps.
         if matches!(step.kind, StepKind::Model { .. })
             && step.cost.steps > 0
             && let Some(fallback) = task.fallbacks.last_mut()
@@ -78,7 +80,7 @@ impl JobState {
         position
     }
 
-    /// Books a call whose end was never recorded, and returns the position of its task.
+    /// Charges a call whose result was never recorded, and returns the position of its task.
     pub(super) fn lose_step(&mut self, task_id: TaskId, cost: Amount) -> usize {
         let position = self.spend(task_id, cost);
         self.billing = self.billing.plus(Billing::bound(cost));

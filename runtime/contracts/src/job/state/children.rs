@@ -20,11 +20,11 @@ pub struct Children {
     pub of: BTreeMap<TaskId, Arc<Child>>,
     /// The tasks whose child has not ended.
     pub open: BTreeSet<TaskId>,
-    /// For each of those, the current relay task of each caller in its child.
+    /// For each task in `open`, a map from each calling task in its child to that caller's current relay task.
     pub relays: BTreeMap<TaskId, BTreeMap<TaskId, TaskId>>,
     /// The latest call of each relay task, and the number of the step that makes it.
     calls: BTreeMap<TaskId, (Arc<RelayedCall>, usize)>,
-    /// The number of subtasks in all children, and of those that have succeeded.
+    /// The total number of subtasks in all children, and the number that succeeded.
     subtasks: (u64, u64),
 }
 
@@ -34,7 +34,7 @@ impl Children {
         self.calls.get(&relay).map(|(call, _)| call)
     }
 
-    /// Returns the time at which a task's paused child has to resume, to cancel a subtask.
+    /// Returns the time at which a task's paused child must resume in order to cancel a subtask.
     pub fn deadline(&self, task_id: TaskId) -> Option<Timestamp> {
         let ChildPhase::Paused(relays) = &self.of.get(&task_id)?.phase else {
             return None;
@@ -45,7 +45,7 @@ impl Children {
             .min()
     }
 
-    /// Returns what a child has spent beyond what is recorded of it.
+    /// Returns the amount that `child` has spent beyond its last recorded usage.
     pub fn uncharged(&self, task_id: TaskId, child: &Child) -> Amount {
         let before = self
             .of
@@ -64,7 +64,8 @@ impl JobState {
         self.provenance.as_ref()?.parent.as_ref()
     }
 
-    /// Returns the number of tasks in its tree that count, and of those that have succeeded. Skipped tasks and relay tasks do not.
+    /// Returns the total number of tasks in the job's tree, and the number that succeeded. Skipped tasks and relay
+    /// tasks are excluded, and a table job counts its rows.
     pub fn task_counts(&self) -> (u64, u64) {
         if let Some(table) = self.table().filter(|_| !self.job_id.is_child()) {
             return (table.rows(), self.row_counts().succeeded);
@@ -83,7 +84,7 @@ impl JobState {
         )
     }
 
-    /// Returns the step in which a relay task has made its latest call.
+    /// Returns the recorded step of a relay task's latest call.
     pub fn relayed_step(&self, relay: TaskId) -> Option<&StepRecord> {
         let (_, seq) = self.children.calls.get(&relay)?;
         self.tasks.get(&relay)?.steps.get(*seq)
@@ -100,7 +101,7 @@ impl JobState {
         current() == Some(&relay)
     }
 
-    /// Whether a relay task waits for its caller's next call, or a task's child for its relay tasks.
+    /// Whether a relay task is waiting for its caller's next call, or a task's child is waiting for its relay tasks.
     pub(super) fn awaits_relay(&self, task_id: TaskId) -> bool {
         if self.relayed_step(task_id).is_some() {
             return self.is_current_relay(task_id);

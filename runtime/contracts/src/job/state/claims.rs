@@ -1,4 +1,5 @@
-//! Work that tasks have claimed, by its name. Whether a claim still holds follows from its task, so no event gives one back.
+//! Named work that tasks have claimed. A claim's validity is derived from its task's state, so there is no release
+//! event.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,13 @@ use super::Tasks;
 use crate::id::TaskId;
 use crate::job::task::TaskStatus;
 
-/// The last claim to each name: the task, and how often that had been begun anew by then.
+/// The latest claim on each name: the claiming task, and the number of times it had been reopened at that point.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims(BTreeMap<String, (TaskId, u32)>);
 
 impl Claims {
-    /// The task whose work this is. One that has failed, was cancelled or was begun anew has given it back.
+    /// Returns the task that holds the claim on `name`. A task releases its claims when it fails, is cancelled or is
+    /// reopened.
     pub fn holder(&self, name: &str, tasks: &Tasks) -> Option<TaskId> {
         let (task_id, times) = *self.0.get(name)?;
         let task = tasks.get(&task_id)?;
@@ -21,7 +23,7 @@ impl Claims {
         (!has_given_up && task.base().times == times).then_some(task_id)
     }
 
-    /// Takes a claim in.
+    /// Records a claim.
     pub(super) fn grant(&mut self, name: &str, task_id: TaskId, tasks: &Tasks) {
         let times = tasks.get(&task_id).map_or(0, |task| task.base().times);
         self.0.insert(name.to_owned(), (task_id, times));

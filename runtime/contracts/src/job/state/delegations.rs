@@ -1,4 +1,4 @@
-//! The place of each subtask in the history of its tree.
+//! Tracks the point in its parent's history at which each subtask was created.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use super::JobState;
 use crate::id::TaskId;
 use crate::job::event::JobEvent;
 
-/// The moment at which a subtask was created.
+/// The point in its parent's history at which a subtask was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Delegation {
-    /// The number of its parent's steps. Subtasks that run in parallel have the same.
+    /// The number of steps that the parent had recorded. Subtasks that run in parallel have the same value.
     pub parent_steps: usize,
 
-    /// Whether its parent has started over since.
+    /// Whether the parent has restarted since.
     pub is_abandoned: bool,
 }
 
-/// By parent and subtask.
+/// Delegations, keyed by parent and then by subtask.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Delegations(BTreeMap<TaskId, BTreeMap<TaskId, Delegation>>);
 
@@ -34,7 +34,7 @@ impl Delegations {
 }
 
 impl JobState {
-    /// Returns when a subtask or a relay task was created.
+    /// Returns the point at which a subtask or relay task was created.
     pub fn delegation(&self, subtask: TaskId) -> Option<Delegation> {
         self.delegations
             .0

@@ -1,4 +1,5 @@
-//! The failed tasks and tool calls of a job, kept so that its row costs the same however many there are.
+//! An incremental index of a job's failed tasks and tool calls, so that building the job's row costs the same
+//! regardless of their number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +18,20 @@ pub(super) struct Failures {
     /// Positions of failed tasks, by the position of their node.
     tasks: BTreeMap<usize, BTreeSet<usize>>,
     tools: BTreeMap<String, ToolFailures>,
-    /// By the position of a task, the length of the effect ledger when it was last reopened.
+    /// The length of the effect ledger when each task was last reopened, by task position.
     redone_at: BTreeMap<usize, usize>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct ToolFailures {
     calls: u64,
-    /// By the position of a task, its failed calls and the first message.
+    /// The number of failed calls and the first error message, by task position.
     by_task: BTreeMap<usize, (u64, String)>,
 }
 
 impl Failures {
-    /// Notes an event that `job` has applied, and that has changed the tasks at these positions.
+    /// Updates the index for an event that `job` has already applied. `changed` has the positions of the affected
+    /// tasks.
     pub(super) fn note(&mut self, job: &JobState, event: &JobEvent, changed: &[usize]) {
         for position in changed {
             let task = &job.tasks[*position];
@@ -71,7 +73,7 @@ impl Failures {
         let is_decided = job.calls.get(*call_id).is_some_and(|call| {
             call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
         });
-        // A denial is no failure of a job. But it leaves a row incomplete, and so its table.
+        // A denial does not count as a failure, except in a table job, because it leaves the row incomplete.
         if !is_decided || job.table().is_some() {
             let failures = self.tools.entry(tool.clone()).or_default();
             failures.calls += 1;
@@ -129,12 +131,13 @@ impl Failures {
 }
 
 impl JobState {
-    /// Returns the tasks and tool calls that have failed.
+    /// Returns a summary of the failed tasks and tool calls, or `None` if there are none.
     pub fn trouble(&self) -> Option<Box<Trouble>> {
         self.failures.trouble(self)
     }
 
-    /// Returns the first reason why a task's work is incomplete: in its tree, a subtask or a call has failed, or a write was not sent.
+    /// Returns the first reason that a task's work is incomplete: a failed subtask, a failed call or an unsent write in
+    /// its tree.
     pub fn flaw_of(&self, task_id: TaskId) -> Option<String> {
         let mut subtasks = self
             .delegations

@@ -1,7 +1,7 @@
-//! The effect ledger of a job: the fold of its events on calls.
+//! A job's effect ledger, folded from its tool call events.
 //!
-//! Invariant: no call is left open by a task that ends or restarts. One that may have been sent is then in doubt, and one that
-//! was not is withdrawn. The fold derives both, so no way of ending a task can forget them.
+//! Invariant: a task that ends or restarts leaves no call open. A call that may have been sent is then in doubt, and
+//! one that was not sent is withdrawn. The fold derives both, so no code path that ends a task can forget them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,23 +22,19 @@ use crate::ports::tool::EffectClass;
 /// One call in the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerEntry {
-    /// The call.
     pub call_id: ToolCallId,
-    /// Its task.
     pub task_id: TaskId,
-    /// Sequence number of its step.
+    /// Sequence number of the call's step.
     pub seq: u32,
-    /// The tool's name.
     pub tool: String,
-    /// The tool's effect class.
     pub effect: EffectClass,
-    /// The arguments that the agent asked for.
+    /// Digest of the arguments that the agent requested.
     pub requested: Digest,
-    /// The arguments that are sent: the same, unless an approver edited them.
+    /// Digest of the arguments to send. Equals `requested`, unless an approver edited them.
     pub arguments: Digest,
-    /// The edited arguments.
+    /// The arguments as edited by an approver.
     pub edit: Option<Arc<Value>>,
-    /// The agent's reason.
+    /// Digest of the agent's reason for the call.
     pub reason: Option<Digest>,
     /// The latest decision.
     pub decision: Decision,
@@ -46,60 +42,61 @@ pub struct LedgerEntry {
     pub rule: Option<String>,
     /// The latest request for approval.
     pub approval: Option<Box<Approval>>,
-    /// Its state.
     pub state: CallState,
     /// Explanation of the state.
     pub detail: String,
-    /// The caller who denied or resolved it.
+    /// The caller who denied or resolved the call.
     pub settled_by: Option<String>,
-    /// Number of times it was prepared.
+    /// Number of times the call was prepared for sending.
     pub sends: u32,
-    /// When it was first prepared since it was last known to have had no effect.
+    /// The time of the first send since the call was last known to have had no effect.
     pub sent_at: Option<Timestamp>,
-    /// The tool's result, as text.
+    /// Digest of the tool's result text.
     pub result: Option<Digest>,
-    /// The earlier call that supplied its outcome.
+    /// The earlier call that supplied this call's outcome.
     pub replays: Option<ToolCallId>,
-    /// The call that it compensates.
+    /// The call that this one compensates.
     pub undoes: Option<ToolCallId>,
-    /// Whether its task has ended or started over since.
+    /// Whether the call's task has ended or restarted since the call.
     pub is_earlier: bool,
-    /// Whether a person has asked to redo work of the job since it took effect or was undone.
+    /// Whether a person has requested a redo of some of the job's work since the call took effect or was undone.
     pub is_acknowledged: bool,
-    /// Digests of the requested and edited arguments with their numbers normalized, where that changes them.
+    /// Digests of the requested and edited arguments with their numbers normalized, if normalizing changes them.
     #[serde(default)]
     pub normalized: Vec<Digest>,
-    /// Its identity, if it must happen only once.
+    /// The deduplication key, if the write must happen only once.
     #[serde(default)]
     pub once: Option<Digest>,
 }
 
 impl LedgerEntry {
-    /// Returns the digests by which an equal call finds it. An approver may have changed the arguments, and an agent may ask for either.
+    /// Returns the argument digests that match this entry. An approver may have edited the arguments, and an agent may
+    /// request either version.
     pub fn digests(&self) -> impl Iterator<Item = Digest> {
         [self.requested, self.arguments]
             .into_iter()
             .chain(self.normalized.iter().copied())
     }
 
-    /// Whether it is a write that took effect and was not undone.
+    /// Whether the call is a write that took effect and was not undone.
     pub const fn is_in_effect(&self) -> bool {
         matches!(self.state, CallState::Done) && self.effect.writes()
     }
 
-    /// Whether it rules out automatic retries.
+    /// Whether the call prevents automatic retries: it is an irreversible write in effect that no person has
+    /// acknowledged.
     pub const fn forbids_retry(&self) -> bool {
         self.is_in_effect() && matches!(self.effect, EffectClass::Irreversible) && !self.is_acknowledged
     }
 
-    /// Whether enough approvers have approved its arguments under this binding of tool and rule.
+    /// Whether a quorum has approved the call's arguments under this `binding` of tool and rule.
     pub fn is_approved(&self, binding: Digest) -> bool {
         self.approval.as_ref().is_some_and(|approval| {
             approval.terms.binding == binding && approval.approved_by.len() >= approval.terms.quorum as usize
         })
     }
 
-    /// Replaces the request for approval. Each id also covers the one before, so none comes back.
+    /// Replaces the approval request. Each id is also derived from the previous one, so an id never recurs.
     fn request(&mut self, terms: ApprovalTerms) {
         let earlier = self.approval.as_ref().map(|approval| approval.approval_id);
         let approval_id = ApprovalId::derive(
@@ -137,7 +134,7 @@ impl LedgerEntry {
                 self.request(terms.clone());
                 CallState::Waiting
             }
-            // A decision on a resend does not make the first send any less possible.
+            // A decision on a resend must not hide that the first send may have happened.
             (_, None) if self.state == CallState::Prepared => CallState::Prepared,
             (_, None) => CallState::Allowed,
         };
@@ -174,7 +171,7 @@ impl LedgerEntry {
         approval.map(|approval| approval.terms.expires_at)
     }
 
-    /// Returns the count that includes it.
+    /// Returns the counter in `counts` that includes this entry, if any.
     fn count<'a>(&self, counts: &'a mut CallCounts) -> Option<&'a mut u64> {
         match self.state {
             CallState::Waiting => Some(&mut counts.waiting),
@@ -190,9 +187,9 @@ impl LedgerEntry {
 /// A compensation in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compensation {
-    /// The end to record afterwards.
+    /// The final outcome to record afterwards.
     pub then: DeferredEnd,
-    /// Number of tasks that the job had before it.
+    /// Number of tasks that the job had when the compensation started.
     pub tasks_before: usize,
 }
 
@@ -202,20 +199,20 @@ pub struct EffectLedger {
     entries: Vec<LedgerEntry>,
     positions: BTreeMap<ToolCallId, usize>,
     by_task: BTreeSet<(TaskId, usize)>,
-    /// Calls that wait for approval, by their expiry.
+    /// Calls waiting for approval, ordered by expiry.
     expiries: BTreeSet<(Timestamp, usize)>,
     /// Writes in the order in which they were last sent.
     sent: Vec<usize>,
     counts: CallCounts,
-    /// Number of writes that are prepared.
+    /// Number of writes in the `Prepared` state.
     prepared: u64,
     /// Entries that the last event changed.
     #[serde(skip)]
     changed: Vec<usize>,
-    /// Entries by every identity that they have had.
+    /// Entry positions, under every deduplication key that they have had.
     #[serde(default)]
     by_once: BTreeSet<(Digest, usize)>,
-    /// By task, the number of entries when it last edited its workspace.
+    /// The number of ledger entries when each task last edited its workspace.
     #[serde(default)]
     edits: BTreeMap<TaskId, usize>,
 }
@@ -241,14 +238,14 @@ impl EffectLedger {
         self.positions.get(&call_id).copied()
     }
 
-    /// Returns the calls with this identity.
+    /// Returns the calls with this deduplication key.
     pub fn with_once(&self, once: Digest) -> impl Iterator<Item = &LedgerEntry> {
         let positions = self.by_once.range((once, 0)..=(once, usize::MAX));
         let entries = positions.map(|(_, position)| &self.entries[*position]);
         entries.filter(move |entry| entry.once == Some(once))
     }
 
-    /// Whether a call's task has edited its workspace since.
+    /// Whether the call's task has edited its workspace since the call.
     pub fn is_before_edit(&self, entry: &LedgerEntry) -> bool {
         self.edits.get(&entry.task_id).copied() > self.position(entry.call_id)
     }
@@ -264,7 +261,7 @@ impl EffectLedger {
         self.of_task(task_id).any(|entry| entry.state.needs_person())
     }
 
-    /// Returns the calls that wait for approval, the first to expire first.
+    /// Returns the calls waiting for approval, with their expiry times, earliest first.
     pub fn waiting(&self) -> impl Iterator<Item = (Timestamp, &LedgerEntry)> {
         self.expiries
             .iter()
@@ -277,12 +274,12 @@ impl EffectLedger {
         sent.filter(|entry| entry.is_in_effect())
     }
 
-    /// Returns the numbers of entries by state.
+    /// Returns the number of entries by state.
     pub const fn counts(&self) -> CallCounts {
         self.counts
     }
 
-    /// Returns the number of writes that took effect, may have, or were drafted.
+    /// Returns the number of writes that took effect, may have taken effect, or were drafted.
     pub const fn writes(&self) -> u64 {
         let counts = &self.counts;
         counts.done + counts.compensated + counts.in_doubt + counts.drafted + self.prepared
@@ -297,7 +294,7 @@ impl EffectLedger {
         self.changed.clear();
     }
 
-    /// Applies an event on a call.
+    /// Applies an event that concerns a call.
     pub(super) fn apply(&mut self, event: &JobEvent) {
         match event {
             JobEvent::CallDecided { task_id, call } => {
@@ -325,9 +322,9 @@ impl EffectLedger {
             } => self.settle(*call_id, *state, |entry| {
                 entry.result = *result;
                 entry.detail.clone_from(detail);
-                // The caller who ordered a resend stays on record.
+                // Retain the caller who ordered a resend.
                 entry.settled_by = by.clone().or(entry.settled_by.take());
-                // An approval covers one write, so one that a person has sent again needs another.
+                // An approval covers one write, so a resend ordered by a person needs a new approval.
                 if let Some(approval) = entry
                     .approval
                     .as_mut()
@@ -346,7 +343,7 @@ impl EffectLedger {
         }
     }
 
-    /// Settles a call that is no write with the outcome of its step.
+    /// Settles a read-only call with the outcome of its step.
     pub(super) fn record_step(&mut self, call_id: ToolCallId, is_ok: bool) {
         let entry = self.get(call_id);
         if entry.is_some_and(|entry| entry.state == CallState::Allowed && !entry.effect.writes()) {
@@ -373,7 +370,7 @@ impl EffectLedger {
         }
     }
 
-    /// Notes that a person has asked to redo work, knowing what has taken effect.
+    /// Records that a person has requested a redo, knowing which writes have taken effect.
     pub(super) fn acknowledge(&mut self) {
         for entry in &mut self.entries {
             entry.is_acknowledged = entry.sends > 0 && entry.is_earlier;
@@ -414,7 +411,7 @@ impl EffectLedger {
 
     fn replay(&mut self, task_id: TaskId, call_id: ToolCallId, seq: u32, of: ToolCallId) {
         let Some(original) = self.get(of) else {
-            // It is a call of a fork's parent.
+            // The original call belongs to the fork's parent.
             return self.change(call_id, |entry| {
                 entry.state = CallState::Replayed;
                 entry.replays = Some(of);
@@ -444,7 +441,7 @@ impl EffectLedger {
         own.map(|(_, position)| *position)
     }
 
-    /// Adds an entry in a state that no count includes.
+    /// Appends an entry. Its state must not be one that `counts` tracks.
     fn add(&mut self, entry: LedgerEntry) {
         let position = self.entries.len();
         self.positions.insert(entry.call_id, position);
@@ -452,7 +449,7 @@ impl EffectLedger {
         self.entries.push(entry);
     }
 
-    /// Changes an entry, and the indexes with it.
+    /// Modifies an entry and updates the indexes and counts.
     fn change(&mut self, call_id: ToolCallId, change: impl FnOnce(&mut LedgerEntry)) {
         let Some(&position) = self.positions.get(&call_id) else {
             return;

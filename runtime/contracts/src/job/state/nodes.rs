@@ -1,4 +1,4 @@
-//! The nodes of the plan: their tasks, what is skipped, and how the plan changes under way.
+//! The state of plan nodes: their tasks, skipped nodes, and changes to a running plan.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -10,71 +10,70 @@ use crate::id::TaskId;
 use crate::job::plan::{Item, NodeKind, Plan, PlanNode, PlanPatch};
 use crate::job::task::TaskStatus;
 
-/// What is known of one node of the plan.
+/// The state of one plan node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeState {
-    /// Its tasks, in the order of its list; behind them those whose item is gone from it.
+    /// The node's tasks in list order, followed by any whose item was removed from the list.
     pub tasks: Vec<TaskId>,
-    /// Whether the list of its tasks is complete.
+    /// Whether the node's task list is complete.
     pub expanded: bool,
-    /// Tasks that are being worked on.
+    /// Number of running tasks.
     pub running: usize,
-    /// Tasks that ended well.
+    /// Number of tasks that succeeded.
     pub succeeded: usize,
-    /// Tasks among these whose work was taken from an earlier job.
+    /// Number of successful tasks whose work was reused from an earlier job.
     pub reused: usize,
-    /// Tasks that failed or were cancelled.
+    /// Number of tasks that failed or were cancelled.
     pub failed: usize,
-    /// Tasks that were made for other ground than there is now and are not begun anew yet.
+    /// Number of tasks whose inputs have changed and that have not been reopened yet.
     pub outdated: usize,
-    /// Tasks that were skipped.
+    /// Number of skipped tasks.
     #[serde(default)]
     pub skipped: usize,
-    /// Whether the job still counts on it.
+    /// Whether the node is needed, skipped or dropped.
     #[serde(default)]
     pub standing: NodeStanding,
-    /// For a map: whether its list, or its condition, must be looked up anew.
+    /// For a map: whether its list or condition must be evaluated again.
     #[serde(default)]
     pub stale: bool,
 }
 
-/// Whether the job counts on a node.
+/// Whether a job still needs a plan node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeStanding {
-    /// It does.
+    /// The job needs the node.
     #[default]
     Needed,
-    /// The node is not worked on, as far as is known now.
+    /// The node is currently skipped, but may become needed again.
     Skipped,
-    /// The plan goes on without the node.
+    /// A plan patch removed the node, and the plan continues without it.
     Dropped,
 }
 
 impl NodeState {
-    /// Whether all of its tasks are known and have ended.
+    /// Whether all of the node's tasks are known and have ended.
     pub fn is_complete(&self) -> bool {
         self.expanded && self.succeeded + self.failed + self.skipped == self.tasks.len()
     }
 
-    /// Whether its work was made for other ground than there is now.
+    /// Whether the node's inputs have changed since its work started. Always `false` for a dropped node.
     pub const fn is_outdated(&self) -> bool {
         (self.outdated > 0 || self.stale) && !matches!(self.standing, NodeStanding::Dropped)
     }
 
-    /// Whether the node is skipped.
     pub const fn is_skipped(&self) -> bool {
         matches!(self.standing, NodeStanding::Skipped)
     }
 
-    /// Whether the plan goes on without the node.
+    /// Whether a plan patch removed the node.
     pub const fn is_dropped(&self) -> bool {
         matches!(self.standing, NodeStanding::Dropped)
     }
 }
 
 impl JobState {
-    /// Tasks whose work is not needed.
+    /// Returns the number of skipped tasks.
     pub fn skipped(&self) -> usize {
         self.nodes.iter().map(|node| node.skipped).sum()
     }
@@ -90,7 +89,7 @@ impl JobState {
         self.add_nodes(&plan.nodes, 1)
     }
 
-    /// Takes in what a planner has changed.
+    /// Applies a plan patch, and returns the positions of the changed tasks.
     pub(super) fn patch_plan(&mut self, patch: &PlanPatch, version: u32, reason: &str) -> Vec<usize> {
         if self.plan.is_none() || version <= self.plan_version {
             return Vec::new();
@@ -126,7 +125,7 @@ impl JobState {
         changed
     }
 
-    /// Puts nodes behind those that there are; the planner has done so.
+    /// Appends nodes to the plan, and marks the planning task as succeeded.
     fn add_nodes(&mut self, added: &[Arc<PlanNode>], version: u32) -> Vec<usize> {
         self.plan_version = version;
         let planning = self.tasks.position(&TaskId::planning(self.job_id));
@@ -146,7 +145,7 @@ impl JobState {
         changed
     }
 
-    /// Takes in the list of a map: the first one, or the one that takes its place.
+    /// Applies a map's item list: either its first list or a replacement.
     pub(super) fn expand(&mut self, name: &str, items: &[Arc<Item>]) -> Vec<usize> {
         let Some(index) = self.node_index(name) else {
             return Vec::new();
@@ -170,7 +169,7 @@ impl JobState {
         changed
     }
 
-    /// Adds further tasks to a map.
+    /// Appends tasks to a map.
     pub(super) fn grow(&mut self, name: &str, items: &[Arc<Item>]) -> Vec<usize> {
         let Some(index) = self.node_index(name) else {
             return Vec::new();
@@ -196,8 +195,8 @@ impl JobState {
         self.tasks.put(task_id, TaskState::new(Some(index), item))
     }
 
-    /// Puts another list in the place of a map's. A task whose item is in both keeps its work; one whose item is gone is
-    /// skipped, and stays behind the others, so that no id is used twice.
+    /// Replaces a map's item list. A task whose item is in both lists keeps its work. A task whose item was removed is
+    /// skipped and moved to the end, so that its id is not reused.
     fn list_anew(&mut self, index: usize, name: &str, items: &[Arc<Item>]) -> Vec<usize> {
         let before = self.nodes[index].tasks.clone();
         let mut free: HashMap<String, VecDeque<TaskId>> = HashMap::new();
@@ -235,7 +234,7 @@ impl JobState {
         changed
     }
 
-    /// Takes in that a node is not worked on, and why.
+    /// Marks a node and its tasks as skipped, with `detail` as the reason.
     pub(super) fn skip_node(&mut self, name: &str, detail: &str) -> Vec<usize> {
         let index = self.node_index(name);
         let Some(index) = index.filter(|index| !self.nodes[*index].is_dropped()) else {
@@ -248,7 +247,7 @@ impl JobState {
         let tasks = node.tasks.clone();
         let mut changed = Vec::new();
         for task_id in tasks {
-            // One that was skipped before may have been for another reason.
+            // Update the detail even if the task was already skipped, as the reason may differ.
             self.skip_task(task_id);
             if let Some(position) = self.tasks.position(&task_id) {
                 self.tasks[position].detail = Some(detail.into());
@@ -259,7 +258,7 @@ impl JobState {
         changed
     }
 
-    /// Ends a task whose work is not needed, and lets go of what it has made.
+    /// Marks a task as skipped and discards its output.
     fn skip_task(&mut self, task_id: TaskId) -> Option<usize> {
         let position = self.tasks.position(&task_id)?;
         if self.tasks[position].status == TaskStatus::Skipped {

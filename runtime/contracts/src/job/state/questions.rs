@@ -1,4 +1,5 @@
-//! What tasks have asked people. The question itself stands in the plan, and whether it is open follows from its task.
+//! Questions that tasks have asked people. The question itself is in the plan, and whether it is open is derived from
+//! its task.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +10,30 @@ use crate::id::TaskId;
 use crate::job::event::{JobEvent, Wording};
 use crate::ports::clock::Timestamp;
 
-/// The questions of a job, the last one of each task.
+/// The latest question of each of a job's tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Questions(BTreeMap<TaskId, Question>);
 
-/// What has become of a question.
+/// The state of a question.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Question {
-    /// When the time for an answer is over, where it ever is.
+    /// The deadline for the answer, if any.
     pub until: Option<Timestamp>,
     /// The answer, once there is one.
     pub answer: Option<String>,
-    /// The rendered question and its subject, unless the plan node says it all.
+    /// The rendered question and its subject; `None` if the plan node already has the full question.
     #[serde(default)]
     pub wording: Option<Box<Wording>>,
 }
 
 impl Questions {
-    /// The last question of a task.
+    /// Returns a task's latest question.
     pub fn get(&self, task_id: TaskId) -> Option<&Question> {
         self.0.get(&task_id)
     }
 
-    /// Those that wait for an answer. One whose ground has changed is asked anew first.
+    /// Returns the questions that are waiting for an answer. A question whose inputs have changed is excluded until it
+    /// is asked again.
     pub fn open<'a>(&'a self, tasks: &'a Tasks) -> impl Iterator<Item = (TaskId, &'a Question)> {
         let waits = |task: &TaskState| task.has_begun() && !task.status.is_terminal() && !task.outdated;
         let is_open = move |(task_id, question): &(&TaskId, &Question)| {
@@ -41,7 +43,7 @@ impl Questions {
         open.map(|(task_id, question)| (*task_id, question))
     }
 
-    /// Takes in a question or its answer. Answers with the task.
+    /// Applies a question or its answer, and returns the task's id.
     pub(super) fn apply(&mut self, event: &JobEvent) -> Option<TaskId> {
         match event {
             JobEvent::QuestionAsked {
@@ -66,7 +68,7 @@ impl Questions {
                 self.0.get_mut(task_id)?.answer = Some(text.clone());
                 Some(*task_id)
             }
-            // The caller has taken all the others.
+            // The caller handles all other events.
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! Tasks that are done again: where their present work starts, and which other work that outdates.
+//! Reopened tasks: the point at which their current work starts, and which dependents become outdated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,53 +13,53 @@ use crate::job::plan::{Item, NodeKind, Plan};
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
 
-/// Where the present work of a task begins in what is on record of it.
+/// The point in a task's recorded history at which its current work starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
-    /// How often it was reopened.
+    /// Number of times the task was reopened.
     pub times: u32,
-    /// Attempts before.
+    /// Number of earlier attempts.
     pub attempt: u32,
-    /// Steps before.
+    /// Number of earlier steps.
     pub steps: usize,
-    /// Versions before.
+    /// Number of earlier versions.
     pub versions: usize,
-    /// Reviews before.
+    /// Number of earlier reviews.
     pub reviews: usize,
-    /// What was spent before; its own limits begin beyond that.
+    /// The cost of earlier work, which does not count against the task's own limits.
     pub spent: Amount,
 }
 
 impl TaskState {
-    /// The steps of its present work.
+    /// Returns the steps of the task's current work.
     pub fn own_steps(&self) -> &[StepRecord] {
         self.steps.get(self.base().steps..).unwrap_or_default()
     }
 
-    /// The versions of its present work.
+    /// Returns the versions of the task's current work.
     pub fn own_versions(&self) -> &[Arc<ArtifactVersion>] {
         self.versions.get(self.base().versions..).unwrap_or_default()
     }
 
-    /// The reviews of its present work.
+    /// Returns the reviews of the task's current work.
     pub fn own_reviews(&self) -> &[Review] {
         self.reviews.get(self.base().reviews..).unwrap_or_default()
     }
 
-    /// Whether an attempt of its present work has begun.
+    /// Whether an attempt has started since the task was created or last reopened.
     pub fn has_begun(&self) -> bool {
         self.attempt > self.base().attempt
     }
 
-    /// Where its present work begins in what is on record.
+    /// Returns the point in the task's history at which its current work starts.
     pub fn base(&self) -> Base {
         self.base.as_deref().copied().unwrap_or_default()
     }
 }
 
 impl JobState {
-    /// Documents of which a part was not read because of a failure, each with the first reason; those that were set
-    /// aside without a reader are among them. What a dropped node did not read counts no more.
+    /// Returns the documents that were not fully read because of a failure, each with the first reason. Includes
+    /// documents that were excluded because they changed, and ignores failures in dropped nodes.
     pub fn unread(&self) -> BTreeMap<&str, ReasonCode> {
         let mut unread: BTreeMap<&str, ReasonCode> = BTreeMap::new();
         let is_needed = |task: &&TaskState| {
@@ -77,14 +77,15 @@ impl JobState {
         unread
     }
 
-    /// Whether the agent of a task is handed nothing that others have made of the documents, and reads them by itself.
+    /// Whether the task's agent receives no outputs from other nodes, and so reads the documents itself.
     pub fn finds_own_way(&self, task_id: TaskId) -> bool {
         let node = self.node_of(task_id).map(|(_, node)| node);
         node.zip(self.plan.as_ref())
             .is_some_and(|(node, plan)| Plan::finds_own_way(plan, node))
     }
 
-    /// Whether the list of a map is known, or an attempt of another node's tasks has begun.
+    /// Whether a node has started: for a map, whether its list is known; otherwise, whether any of its tasks has
+    /// started or ended.
     pub fn has_node_begun(&self, index: usize) -> bool {
         let plan = self.plan.as_ref();
         if plan.is_some_and(|plan| plan.nodes[index].kind == NodeKind::Map) {
@@ -96,13 +97,13 @@ impl JobState {
         })
     }
 
-    /// Begins a task anew. Answers with its position.
+    /// Reopens a task, and returns its position.
     pub(super) fn reopen(&mut self, task_id: TaskId, item: Option<&Arc<Item>>) -> usize {
         self.retry_due = false;
         let position = self.tasks.open(task_id);
         let finds_own_way = self.finds_own_way(task_id);
         let before = &self.tasks[position];
-        // What builds on it has been skipped or has failed with it.
+        // In these cases, the task's dependents were skipped or failed along with it.
         let took_along =
             before.status == TaskStatus::Skipped || before.reason == Some(ReasonCode::DependencyFailed);
         let had_output = self.undo_end(position).is_some();
@@ -125,7 +126,7 @@ impl JobState {
             task.item = Some(Arc::clone(item));
         }
         if finds_own_way {
-            // It begins on the inputs as they are now.
+            // The task restarts on the current inputs.
             self.set_aside.clear();
         }
         if let Some(index) = task.node {
@@ -142,7 +143,7 @@ impl JobState {
         position
     }
 
-    /// Takes note that a task which was tried again has brought something.
+    /// Marks dependents as outdated if a reopened task has produced an output.
     pub(super) fn note_new_output(&mut self, position: usize) {
         let task = &self.tasks[position];
         let has_brought = task.base().times > 0 && task.output.is_some();
@@ -151,13 +152,14 @@ impl JobState {
         }
     }
 
-    /// Whether what a node brings is work. Tasks that work on the documents are told what of them is new.
+    /// Whether a node's output is work, as opposed to a listing of the inputs. Tasks that read documents are notified
+    /// of changes to them separately.
     fn is_maker(&self, index: usize) -> bool {
         let node = self.plan.as_ref().and_then(|plan| plan.nodes.get(index));
         node.is_some_and(|node| !node.lists_inputs())
     }
 
-    /// What builds on this node and has begun does not build on what is there now.
+    /// Marks the dependents of a node as outdated, if they have started.
     pub(super) fn outdate_builders(&mut self, index: usize) {
         let Some(plan) = &self.plan else { return };
         let Some(id) = plan.nodes.get(index).map(|node| &node.id) else {
@@ -175,14 +177,16 @@ impl JobState {
                 self.outdate(builder);
             }
             if is_list {
-                // It only says where the list stands: the maps over it read this node's output.
+                // A `list` node only points at the list: maps over it read this node's output.
                 self.outdate_builders(builder);
             }
         }
     }
 
-    /// Marks each task of a node, for they are begun anew one by one: a job that pauses half-way goes on with the rest. The
-    /// tasks of a map work on an item each, so only its list is looked up anew.
+    /// Marks each task of a node as outdated. Tasks are reopened one at a time, so a job that pauses halfway can resume
+    /// with the rest.
+    ///
+    /// A map is only marked for its list to be evaluated again, because each of its tasks depends on just one item.
     fn outdate(&mut self, index: usize) {
         let is_map = self
             .plan

@@ -13,15 +13,15 @@ use crate::job::task::TaskStatus;
 use crate::job::trouble::{FailedTask, Trouble};
 use crate::knowledge::signal::EvidenceClass;
 
-/// The retries of a table's rows, and the rows of its child jobs.
+/// Retry state of a table job, and the row counts of its child jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowsState {
     /// The number of times that failed rows were retried.
     pub retries: u32,
     /// Whether a retry has changed the model.
     pub has_other_model: bool,
-    /// The specification under which all rows have run, if another model now retries the failed ones. Their results count for
-    /// that specification, so that the same command does not pay for them again.
+    /// The spec under which all rows first ran, if another model now retries the failed ones. Retried results count for
+    /// that spec, so that repeating the same command does not pay for them again.
     pub first_pass: Option<Arc<JobSpec>>,
     of_children: RowCounts,
 }
@@ -32,20 +32,20 @@ impl JobState {
         self.spec.as_ref()?.table()
     }
 
-    /// Whether its rows run in child jobs.
+    /// Whether the job's rows run in child jobs.
     pub fn has_batches(&self) -> bool {
         self.table()
             .is_some_and(|table| table.placement == RowPlacement::Children)
     }
 
-    /// Returns the numbers of its rows that have ended.
+    /// Returns the counts of finished rows.
     pub fn row_counts(&self) -> RowCounts {
         match self.nodes.first().filter(|_| !self.has_batches()) {
             None => self.rows.of_children,
             Some(node) => RowCounts {
                 succeeded: node.succeeded as u64,
                 reused: node.reused as u64,
-                // The node also counts the tasks that a job's end has cancelled.
+                // `node.failed` also counts tasks that were cancelled when the job ended.
                 failed: if self.has_ended {
                     self.failed_rows().count()
                 } else {
@@ -55,7 +55,7 @@ impl JobState {
         }
     }
 
-    /// Returns its failed rows in order; of a child job, only the first ones.
+    /// Returns the failed rows in order. Each child job contributes only its first few.
     pub fn failed_rows(&self) -> impl Iterator<Item = FailedTask> {
         self.nodes
             .iter()
@@ -108,7 +108,8 @@ impl JobState {
         }
     }
 
-    /// Adds a child's new progress. The next child for a batch takes over the failed rows of the last one.
+    /// Adds a child's progress since its last report. A new child for a batch takes over the failed rows of the
+    /// previous one.
     pub(super) fn count_batch(&mut self, task_id: TaskId, child: &Child) {
         let progress = |child: Option<&Child>| {
             child

@@ -1,4 +1,4 @@
-//! How good the work of a job was found: by known answers where a document has them, else by the checks.
+//! Job scores: from known answers for documents that have them, and otherwise from checks.
 
 use std::collections::BTreeSet;
 
@@ -8,23 +8,23 @@ use crate::job::spec::JobSpec;
 use crate::knowledge::signal::EvidenceClass;
 use crate::ports::store::JobScore;
 
-/// The scores of one job so far.
+/// The scores of a job so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scores {
-    /// Documents with known answers.
+    /// Paths of documents with known answers.
     answered: BTreeSet<String>,
     by_answers: JobScore,
     by_checks: JobScore,
 }
 
 impl Scores {
-    /// The score of the job, where any of its tasks has one.
+    /// Returns the job's score, preferring known answers to checks. Returns `None` if no task has a score.
     pub fn of_job(&self) -> Option<&JobScore> {
         let all = [&self.by_answers, &self.by_checks];
         all.into_iter().find(|score| score.tasks() > 0)
     }
 
-    /// Notes which documents of the job have known answers.
+    /// Records which of the job's documents have known answers.
     pub(super) fn begin(&mut self, spec: &JobSpec) {
         let known = spec
             .review
@@ -34,7 +34,7 @@ impl Scores {
         self.answered = known.map(|answer| answer.document.clone()).collect();
     }
 
-    /// Who judges the work of a task that reads this document, or none.
+    /// Returns the evidence class for a task that reads the document at `path`, or no document.
     pub(super) fn class_of(&self, path: Option<&str>) -> EvidenceClass {
         if path.is_some_and(|path| self.answered.contains(path)) {
             EvidenceClass::Test

@@ -15,9 +15,9 @@ use crate::job::wait::Wanted;
 pub struct SharedArtifacts {
     /// The artifacts by name.
     pub named: BTreeMap<String, SharedArtifact>,
-    /// The authors of the changes with each key, and the number of restarts before each.
+    /// For each change key, the authors of its changes, each with the value of `restarts` at the time.
     authors: BTreeMap<ToolCallId, Vec<(TaskId, u64)>>,
-    /// The number of the latest restart of each task.
+    /// The value of `restarts` after each task's latest restart.
     restarted: BTreeMap<TaskId, u64>,
     restarts: u64,
 }
@@ -25,24 +25,24 @@ pub struct SharedArtifacts {
 /// A shared artifact.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct SharedArtifact {
-    /// The text of its newest version.
+    /// The text of the latest version.
     pub text: String,
-    /// Its versions, oldest first.
+    /// All versions, oldest first.
     pub versions: Vec<Arc<ArtifactVersion>>,
 }
 
 impl SharedArtifacts {
-    /// Returns the id that their versions name as the owner.
+    /// Returns the owner id used in the versions of shared artifacts.
     pub fn owner(job_id: JobId) -> TaskId {
         TaskId::derive(job_id, "#blackboard", None)
     }
 
-    /// Returns the authors of the changes with a key, each with the number of restarts before its change.
+    /// Returns the authors of the changes with this key, each with the job's restart count at the time of the change.
     pub fn authors(&self, key: ToolCallId) -> &[(TaskId, u64)] {
         self.authors.get(&key).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a task has started over since there were so many restarts.
+    /// Whether a task has restarted since the job's restart count was `since`.
     pub fn has_restarted(&self, task_id: TaskId, since: u64) -> bool {
         self.restarted
             .get(&task_id)

@@ -1,4 +1,4 @@
-//! The tasks of a job, in the order in which they became known.
+//! The tasks of a job, in insertion order.
 
 use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::TaskState;
 use crate::id::TaskId;
 
-/// Tasks by id and by position. A position never changes, so projections use it as their key.
+/// A job's tasks, indexed by id and by position. Positions never change, so projections use them as keys.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(from = "Vec<(TaskId, TaskState)>")]
 pub struct Tasks {
@@ -17,38 +17,37 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// How many there are.
+    /// Returns the number of tasks.
     pub const fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Whether none is known yet.
+    /// Whether there are no tasks.
     pub const fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Position of a task.
+    /// Returns the position of a task.
     pub fn position(&self, task_id: &TaskId) -> Option<usize> {
         self.positions.get(task_id).copied()
     }
 
-    /// One task.
+    /// Returns the task with this id.
     pub fn get(&self, task_id: &TaskId) -> Option<&TaskState> {
         Some(&self[self.position(task_id)?])
     }
 
-    /// One task, to change it.
     pub(super) fn get_mut(&mut self, task_id: &TaskId) -> Option<&mut TaskState> {
         let position = self.position(task_id)?;
         Some(&mut self[position])
     }
 
-    /// All of them with their ids.
+    /// Iterates over the tasks and their ids, in position order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&TaskId, &TaskState)> {
         self.list.iter().map(|(task_id, task)| (task_id, task))
     }
 
-    /// All of them without their ids.
+    /// Iterates over the tasks in position order.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &TaskState> {
         self.list.iter().map(|(_, task)| task)
     }
@@ -57,18 +56,18 @@ impl Tasks {
         self.list.iter_mut().map(|(task_id, task)| (&*task_id, task))
     }
 
-    /// Id of the task at a position.
+    /// Returns the id of the task at `position`.
     pub fn id_at(&self, position: usize) -> TaskId {
         self.list[position].0
     }
 
-    /// Makes room for more tasks at once.
+    /// Reserves capacity for `more` additional tasks.
     pub(super) fn reserve(&mut self, more: usize) {
         self.list.reserve_exact(more);
         self.positions.reserve(more);
     }
 
-    /// Puts a task behind the others; one that is known stays as it is.
+    /// Appends a task unless its id is already present, and returns its position.
     pub(super) fn put(&mut self, task_id: TaskId, task: TaskState) -> usize {
         *self.positions.entry(task_id).or_insert_with(|| {
             self.list.push((task_id, task));
@@ -76,7 +75,7 @@ impl Tasks {
         })
     }
 
-    /// Position of a task. One that no plan announced, such as the planning task, is known from now on.
+    /// Returns the position of a task, first adding it if no plan declared it, as with the planning task.
     pub(super) fn open(&mut self, task_id: TaskId) -> usize {
         match self.position(&task_id) {
             Some(position) => position,
@@ -103,7 +102,8 @@ impl Index<&TaskId> for Tasks {
     type Output = TaskState;
 
     /// # Panics
-    /// When the task is unknown.
+    ///
+    /// Panics if the task is unknown.
     fn index(&self, task_id: &TaskId) -> &TaskState {
         &self[self.positions[task_id]]
     }

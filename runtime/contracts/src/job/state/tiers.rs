@@ -1,8 +1,7 @@
-//! The models of its list that a task has gone through: where checks refuse the work of one, a larger one takes over.
+//! Model escalation within a task: if checks reject one model's work, a larger model on the list takes over.
 //!
-//! For a model that takes over, the steps, versions and reviews of the one before are none of its own, as for a task
-//! that is reopened, and neither are its lost attempts. What the task may spend is counted on: a list of models buys no
-//! budget.
+//! As after a reopening, the new model does not inherit the previous model's steps, versions, reviews or lost attempts.
+//! Spending does carry over, so a list of models does not increase the task's budget.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,41 +14,41 @@ use crate::job::task::{ReasonCode, TaskStatus};
 use crate::knowledge::signal::worker_receipt;
 use crate::ports::store::{TierOutcome, TierRow};
 
-/// A model whose work on a task was refused, or that has stalled, and how far the task had come by then.
+/// A model that stalled on a task or whose work was rejected, and the task's progress at that point.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedTier {
-    /// Which model, which one followed, and why.
+    /// The model, its successor, and the reason for the escalation.
     pub escalation: Escalation,
-    /// Number of its last attempt.
+    /// Number of the model's last attempt.
     pub attempt: u32,
-    /// Steps of the task by then.
+    /// The task's step count at the escalation.
     pub steps: usize,
-    /// What the task had cost by then.
+    /// The task's total cost at the escalation.
     pub spent: Amount,
-    /// How often the task had been reopened.
+    /// Number of times the task had been reopened.
     pub times: u32,
-    /// How many of its attempts had crashed or got nowhere before the last one.
+    /// Number of the model's attempts that crashed or stalled before its last one.
     #[serde(default)]
     pub lost: u32,
 }
 
 impl TaskState {
-    /// The receipt of the current worker.
+    /// Returns the receipt id of the task's current worker.
     pub fn worker_receipt(&self, task_id: TaskId) -> ReceiptId {
         worker_receipt(task_id, self.refused_tiers.len())
     }
 
-    /// Whether a receipt is that of a worker whose work was refused.
+    /// Whether the receipt belongs to a worker from which the task was escalated.
     pub fn is_refused(&self, task_id: TaskId, receipt_id: ReceiptId) -> bool {
         self.refused_tier(task_id, receipt_id).is_some()
     }
 
-    /// The place of the refused model that a receipt is of.
+    /// Returns the index in `refused_tiers` of the model that a receipt belongs to.
     pub fn refused_tier(&self, task_id: TaskId, receipt_id: ReceiptId) -> Option<usize> {
         (0..self.refused_tiers.len()).find(|tier| worker_receipt(task_id, *tier) == receipt_id)
     }
 
-    /// The steps of one model; the current model comes behind the refused ones.
+    /// Returns the steps of one model. `tier` is an index into `refused_tiers`, or its length for the current model.
     pub fn steps_of_tier(&self, tier: usize) -> &[StepRecord] {
         let end_of = |tier: usize| self.refused_tiers.get(tier).map(|refused| refused.steps);
         let begin = tier.checked_sub(1).and_then(end_of).unwrap_or_default();
@@ -57,36 +56,39 @@ impl TaskState {
         self.steps.get(begin..end).unwrap_or_default()
     }
 
-    /// The models whose work was refused since it was last reopened.
+    /// Returns the models from which the task was escalated since it was last reopened.
     fn present_tiers(&self) -> impl DoubleEndedIterator<Item = &RefusedTier> {
         let times = self.base().times;
         let tiers = self.refused_tiers.iter();
         tiers.filter(move |refused| refused.times == times)
     }
 
-    /// How many agents have come to nothing since it was last reopened, whichever model they had: each model has
-    /// attempts of its own, but the task has one share of agents.
+    /// Returns the number of agents that crashed, stalled or were escalated from since the task was last reopened,
+    /// across all models.
+    ///
+    /// Each model has its own attempts, but all share the task's limit on agents.
     pub fn lost_agents(&self) -> u64 {
-        // The last agent of a model that was refused is lost as well.
+        // The last agent of each replaced model is lost too.
         let before = self.present_tiers().map(|refused| u64::from(refused.lost) + 1);
         before.sum::<u64>() + u64::from(self.lost_attempts())
     }
 
-    /// Steps of its present work that were taken since the current model has taken it over.
+    /// Returns the number of steps of the current work since the current model took over.
     pub fn steps_of_model(&self) -> u64 {
         let of_others = self.refused_tiers.last().map_or(0, |refused| refused.spent.steps);
         let before = of_others.max(self.base().spent.steps);
         self.spent.steps.saturating_sub(before)
     }
 
-    /// What was seen last of a smaller model that got nowhere with its present work.
+    /// Returns the description of the latest stall that escalated the task since it was last reopened.
     pub fn stall_before(&self) -> Option<&str> {
         let mut present = self.present_tiers();
         let stalled = present.rfind(|refused| refused.escalation.reason == ReasonCode::Stalled)?;
         Some(&stalled.escalation.detail)
     }
 
-    /// What each model has done that was chosen for it from a list, in the order in which they worked on it.
+    /// Returns the attempts, cost and outcome of each model that was chosen for the task from a list, in the order in
+    /// which they worked on it.
     pub fn tiers(&self) -> Vec<TierRow> {
         let mut attempt = 0;
         let mut spent = Amount::ZERO;
@@ -101,7 +103,7 @@ impl TaskState {
             attempt = refused.attempt;
             spent = refused.spent;
         }
-        // Work that was taken from an earlier job is that of no model here.
+        // Reused work is not attributed to any model of this job.
         let last = self.model.as_deref().filter(|_| self.reused.is_none());
         tiers.extend(last.map(|model| TierRow {
             model: model.clone(),
@@ -118,7 +120,7 @@ impl TaskState {
         tiers
     }
 
-    /// Hands the task on to a larger model; false where it has ended.
+    /// Escalates the task to a larger model. Returns `false` if the task has already ended.
     pub(super) fn escalate(&mut self, escalation: &Escalation) -> bool {
         if self.status.is_terminal() {
             return false;
@@ -132,7 +134,7 @@ impl TaskState {
             times: base.times,
             lost: self.lost_attempts(),
         });
-        // What has befallen the smaller model says nothing of this one.
+        // The smaller model's crashes and stalls do not count against the new one.
         self.crashes = 0;
         self.stalls.clear();
         self.base = Some(Box::new(Base {

@@ -1,7 +1,7 @@
-//! Waiting calls, and the locks, leaderships and ballots that they leave.
+//! Waiting calls, and the resulting locks, leaderships and ballots.
 //!
-//! All of them belong to one conversation of a task. A crash keeps that conversation, so it changes nothing here. A task that ends
-//! or starts over loses its waits and its locks without an event.
+//! All of them belong to one conversation of a task. That conversation survives a crash, so a crash changes nothing
+//! here. A task that ends or restarts loses its waits and locks implicitly, without an event.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,27 +25,26 @@ pub struct Waits {
     locks: BTreeMap<String, Grant>,
     leaders: BTreeMap<String, Grant>,
     votes: BTreeMap<String, Ballots>,
-    /// The cost of each task's subtasks, and how often the task had been reopened then.
+    /// For each task, its reopen count at the time and the cost of its subtasks.
     delegated: BTreeMap<TaskId, (u32, Amount)>,
-    /// The delegations that follow each task's current one. Their subtasks run already.
+    /// Delegations queued after each task's current one. Their subtasks are already running.
     #[serde(default)]
     queued: BTreeMap<TaskId, VecDeque<WaitState>>,
     /// The writes that the parent job has made or may make for each task.
     #[serde(default)]
     pub relayed_writes: BTreeMap<TaskId, Vec<EffectClass>>,
-    /// The calls of programs whose outcomes were not collected before the next call of their task.
+    /// Calls by programs whose outcomes were not collected before the task's next call.
     #[serde(default)]
     overtaken: Vec<WaitState>,
 }
 
-/// A call and its outcome.
+/// A waiting call and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitState {
-    /// The call.
     pub wait: Wait,
-    /// Its outcome, once it has one.
+    /// The outcome, or `None` while the call is waiting.
     pub outcome: Option<WaitOutcome>,
-    /// Its position in the order of arrival.
+    /// The call's position in arrival order.
     pub arrival: u64,
     by: Conversation,
 }
@@ -53,11 +52,11 @@ pub struct WaitState {
 /// The latest grant of a lock or a leadership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The task that received it.
+    /// The task that received the grant.
     pub task_id: TaskId,
-    /// A number that rises with each change of holder.
+    /// A fencing token, which increases with each change of holder.
     pub token: u64,
-    /// The time at which it expires; zero once it is released.
+    /// The expiry time; zero once the grant is released.
     pub until: Timestamp,
     by: Conversation,
 }
@@ -67,11 +66,11 @@ pub struct Grant {
 pub struct Ballots {
     /// Number of voters.
     pub voters: u32,
-    /// The choice of each.
+    /// Each voter's choice.
     pub cast: BTreeMap<TaskId, String>,
 }
 
-/// How often a task was reopened, and the step with which its conversation started.
+/// Identifies one conversation of a task: the task's reopen count, and the step at which the conversation started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Conversation(u32, usize);
 
@@ -83,7 +82,7 @@ impl Conversation {
 }
 
 impl Grant {
-    /// Whether its task still holds it.
+    /// Whether the task still holds the grant at `now`.
     pub fn is_held(&self, tasks: &Tasks, now: Timestamp) -> bool {
         now < self.until && Conversation::of(self.task_id, tasks) == Some(self.by)
     }
@@ -101,7 +100,7 @@ impl Waits {
         (Conversation::of(task_id, tasks) == Some(state.by)).then_some(state)
     }
 
-    /// Returns a task's equal call whose outcome it has not recorded.
+    /// Returns the task's call with this `request` digest whose outcome the task has not recorded yet.
     pub fn uncollected(&self, task_id: TaskId, request: Digest, tasks: &Tasks) -> Option<&WaitState> {
         let mut calls = self
             .overtaken
@@ -122,7 +121,7 @@ impl Waits {
         open.into_iter().map(|state| &state.wait).collect()
     }
 
-    /// Returns the delegations whose tasks have not reached them yet.
+    /// Returns the queued delegations that their tasks have not reached yet.
     pub fn queued<'a>(&'a self, tasks: &'a Tasks) -> impl Iterator<Item = &'a Wait> {
         let states = self.queued.values().flatten();
         states
@@ -130,7 +129,7 @@ impl Waits {
             .map(|state| &state.wait)
     }
 
-    /// Returns the latest grant of the lock or leadership that a call is about.
+    /// Returns the latest grant of the lock or leadership that `wanted` refers to.
     pub fn grant(&self, wanted: &Wanted) -> Option<&Grant> {
         match wanted {
             Wanted::Lock { name, .. } | Wanted::Unlock { name } => self.locks.get(name),
@@ -139,7 +138,7 @@ impl Waits {
         }
     }
 
-    /// Returns the token of a task's next grant: that of its last one, if nobody has had one since.
+    /// Returns the token for the calling task's next grant. It is unchanged if that task still has the latest grant.
     pub fn next_token(&self, wait: &Wait, tasks: &Tasks) -> u64 {
         let is_own = |grant: &Grant| grant.task_id == wait.task_id && grant.is_held(tasks, Timestamp(0));
         self.grant(&wait.wanted)
@@ -151,7 +150,7 @@ impl Waits {
         self.votes.get(name)
     }
 
-    /// Returns what the ended subtasks of a task's present work have cost.
+    /// Returns the cost of the finished subtasks of a task's current work.
     pub fn delegated(&self, task_id: TaskId, tasks: &Tasks) -> Amount {
         let times = tasks.get(&task_id).map(|task| task.base().times);
         let known = self
@@ -193,7 +192,7 @@ impl Waits {
         if current.is_some_and(|current| current.outcome.is_none() && current.wait.subtask().is_some()) {
             self.queued.entry(wait.task_id).or_default().push_back(state);
         } else {
-            // A program collects its delegations in any order.
+            // A program may collect its delegations in any order.
             self.queued.entry(wait.task_id).and_modify(|queued| {
                 queued.retain(|other| {
                     other.by == by && other.wait.request.is_some() && other.wait.wanted != wait.wanted
@@ -239,7 +238,7 @@ impl Waits {
         self.calls.insert(task_id, state);
     }
 
-    /// Forgets a call whose step is recorded. The next queued one takes its place.
+    /// Removes a call once its step is recorded. The next queued call, if any, becomes current.
     pub(super) fn forget(&mut self, task_id: TaskId, step: &StepRecord) {
         if let (Some(state), StepKind::Tool { call_id, .. }) = (self.calls.get(&task_id), &step.kind)
             && state.wait.call_id == *call_id

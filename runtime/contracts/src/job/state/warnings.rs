@@ -5,7 +5,7 @@ use crate::job::event::JobEvent;
 use crate::job::prompts::TaskWarning;
 use crate::job::trouble::Trouble;
 
-/// Maximum number of tasks that a warning names.
+/// Maximum number of tasks listed per warning.
 const NAMED_MAX: usize = 3;
 
 impl JobState {
@@ -28,12 +28,12 @@ impl JobState {
         });
     }
 
-    /// Returns each warning that a task has.
+    /// Returns the distinct warnings of the job's tasks.
     pub fn task_warnings(&self) -> impl Iterator<Item = TaskWarning> {
         self.warned.keys().copied()
     }
 
-    /// Returns one line for each of these warnings, with the first tasks that have it.
+    /// Returns one line per warning, listing the first tasks that have it.
     pub fn task_warning_lines(&self) -> impl Iterator<Item = String> {
         self.warned.iter().map(|(warning, tasks)| {
             let names = tasks.iter().take(NAMED_MAX).map(|position| {

@@ -10,36 +10,37 @@ use crate::id::{ArtifactId, JobId, StepId, TaskId, ToolCallId};
 use crate::job::artifact::{ArtifactVersion, Trust};
 use crate::job::workspace::{CHANGES, INTERIM_PATCH, PATCH};
 
-/// The name under which the task that applies the patch is listed.
+/// The node name under which the task that applies the patch is listed.
 pub const APPLYING: &str = "#apply";
 
-/// The fold of a job's workspace events.
+/// The state of a job's workspace, folded from its events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct WorkspaceState {
     /// The versions of each artifact, oldest first.
     chains: BTreeMap<ArtifactId, Vec<Arc<ArtifactVersion>>>,
-    /// The copies of the tasks that have started their present work.
+    /// The workspace copies of tasks that have started their current work.
     copies: BTreeMap<TaskId, TaskCopy>,
     /// Number of merges so far.
     pub merges: u32,
-    /// The latest patch, and whether no task has been reopened or merged since.
+    /// The latest patch, and whether it is current: no task has been reopened or merged since.
     patch: Option<(Arc<ArtifactVersion>, bool)>,
 }
 
 /// A task's copy of the workspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCopy {
-    /// Number of merges that it includes. It does not follow later ones, so a resumed agent finds the files that it has read.
+    /// Number of merges that the copy includes. Later merges are not applied to it, so a resumed agent sees the files
+    /// that it has read.
     pub merges: u32,
-    /// The task's own changes since then, in order.
+    /// The task's own changes on top of those merges, in order.
     pub edits: Vec<Digest>,
-    /// For a subtask's agent: its parent's copy, whose merges and edits together take the place of the job's merges.
+    /// For a subtask's agent: the parent's copy, whose merges and edits together replace the job's merges.
     #[serde(skip)]
     pub upstream: Option<Box<Self>>,
 }
 
 impl WorkspaceState {
-    /// Returns the number of changes in what a task with this parent merges into: the parent's copy, or else the job's.
+    /// Returns the number of changes in a task's merge target: the copy of its `parent`, or else the job's workspace.
     pub fn newest(&self, parent: Option<TaskId>) -> u32 {
         let copy = parent.and_then(|parent| self.copy(parent));
         copy.map_or(self.merges, |copy| {
@@ -48,7 +49,7 @@ impl WorkspaceState {
         })
     }
 
-    /// Returns the owner of the merged changes and of the patch. No task has this id.
+    /// Returns the owner id of the merged changes and the patch. No task has this id.
     pub fn owner(job_id: JobId) -> TaskId {
         TaskId::derive(job_id, "#workspace", None)
     }
@@ -64,7 +65,7 @@ impl WorkspaceState {
         (1..=latest).any(|version| Self::applying(job_id, version) == task_id)
     }
 
-    /// Returns a task's copy.
+    /// Returns a task's copy of the workspace.
     pub fn copy(&self, task_id: TaskId) -> Option<&TaskCopy> {
         self.copies.get(&task_id)
     }
@@ -75,17 +76,17 @@ impl WorkspaceState {
         is_current.then_some(patch)
     }
 
-    /// Returns the content of the latest patch, even if that is out of date.
+    /// Returns the digest of the latest patch, even if it is out of date.
     pub fn last_patch(&self) -> Option<Digest> {
         self.patch.as_ref().map(|(patch, _)| patch.body)
     }
 
-    /// Returns all versions, those of one artifact in their order.
+    /// Returns all versions, grouped by artifact and oldest first within each.
     pub fn versions(&self) -> impl Iterator<Item = &Arc<ArtifactVersion>> {
         self.chains.values().flatten()
     }
 
-    /// Returns the next version of an owner's changes or patch.
+    /// Builds the next version of an owner's changes or patch.
     pub fn next_version(&self, owner: TaskId, name: &str, body: &Blob) -> ArtifactVersion {
         let artifact_id = ArtifactId::derive(owner, name);
         let newest = self.chains.get(&artifact_id).and_then(|chain| chain.last());
@@ -106,7 +107,7 @@ impl WorkspaceState {
         }
     }
 
-    /// Gives a task that starts a copy of the current state, unless it has one.
+    /// Gives a starting task a copy of the current state, unless it already has one.
     pub(super) fn start(&mut self, task_id: TaskId, parent: Option<TaskId>) {
         if !self.copies.contains_key(&task_id) {
             self.rebase(task_id, self.newest(parent));
@@ -125,7 +126,8 @@ impl WorkspaceState {
         );
     }
 
-    /// Discards the copy of a task that starts over: its next agent knows nothing of those changes.
+    /// Discards the copy of a task that succeeds or restarts. After a restart, the next agent is unaware of the earlier
+    /// changes.
     pub(super) fn discard(&mut self, task_id: TaskId) {
         self.copies.remove(&task_id);
     }

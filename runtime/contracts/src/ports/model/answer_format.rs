@@ -1,13 +1,13 @@
-//! The schema of an answer as instructions for a prompt.
+//! Renders the schema of an answer as prompt instructions.
 //!
-//! Enforcing a schema does not inform the model: local servers compile it to a grammar that the model never sees, and hosted ones
-//! reject its bounds.
+//! Enforcing a schema does not inform the model: local servers compile it to a grammar that the model never sees, and
+//! hosted ones reject its bounds.
 
 use serde_json::{Map, Value};
 
 use super::AnswerSchema;
 
-/// The root keywords that a list of fields expresses.
+/// The root keywords that a list of fields can express.
 const LISTED: [&str; 6] = [
     "type",
     "properties",
@@ -18,7 +18,8 @@ const LISTED: [&str; 6] = [
 ];
 
 impl AnswerSchema {
-    /// Describes the whole schema: as a list of fields where that loses nothing, because small models tend to copy a JSON Schema.
+    /// Returns prompt text that describes the whole schema. It uses a list of fields if that loses nothing, because
+    /// small models tend to copy a JSON Schema.
     pub fn describe(&self) -> String {
         let schema = &*self.schema;
         let instruction = "Give your final answer as ";

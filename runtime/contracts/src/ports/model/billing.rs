@@ -1,4 +1,4 @@
-//! Token counts and prices, and how they become a cost.
+//! Token counts, prices and cost calculation.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,12 +20,12 @@ pub enum Counted {
 }
 
 impl Counted {
-    /// Whether all of it was counted.
+    /// Whether the provider reported both counts.
     pub const fn is_whole(&self) -> bool {
         matches!(self, Self::Provider)
     }
 
-    /// The word used in tables and data.
+    /// Returns the name used in tables and serialized data.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Provider => "provider",
@@ -40,9 +40,9 @@ impl Counted {
 pub struct Usage {
     /// Tokens of the prompt, cached ones included.
     pub tokens_in: u64,
-    /// Of these, tokens read from the provider's cache.
+    /// Prompt tokens read from the provider's cache.
     pub cached_in: u64,
-    /// Of these, tokens written to the provider's cache.
+    /// Prompt tokens written to the provider's cache.
     #[serde(default)]
     pub cache_written: u64,
     /// Tokens of the answer.
@@ -64,7 +64,7 @@ pub struct Billing {
 }
 
 impl Billing {
-    /// The breakdown of a cost that was booked entirely at its upper bound.
+    /// Returns the breakdown of a cost that was charged entirely at its upper bound.
     pub fn bound(cost: Amount) -> Self {
         Self {
             at_bound: cost.of_models(),
@@ -105,7 +105,7 @@ pub struct Price {
 /// Prices in millionths of a US dollar per million tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Rates {
-    /// Input tokens that the cache is not involved in.
+    /// Input tokens that are neither read from nor written to the cache.
     pub input: u64,
     /// Output tokens.
     pub output: u64,
@@ -116,7 +116,7 @@ pub struct Rates {
 }
 
 impl Price {
-    /// A price with one rate for all input tokens.
+    /// Creates a price with one rate for all input tokens.
     pub const fn flat(input: u64, output: u64) -> Self {
         let rates = Rates {
             input,
@@ -135,7 +135,8 @@ impl Price {
         }
     }
 
-    /// Returns rates that are at least those of any request whose prompt has up to this many tokens, however it is cached.
+    /// Returns an upper bound on the rates of any request with up to `prompt_tokens` prompt tokens, regardless of
+    /// caching.
     pub fn dearest(&self, prompt_tokens: u64) -> Rates {
         let short = self.rates;
         let long = self.at(prompt_tokens);

@@ -1,110 +1,102 @@
-//! Why there is no answer: each kind of trouble with what the runtime does about it, and whether it concerns one request or
-//! all of them. What a provider writes decides the kind in the crate `anthill-models`; no other crate reads its words.
+//! Model errors. Each kind determines the runtime's reaction, and affects either one request or all of them. Only the
+//! `anthill-models` crate parses providers' error messages to classify them.
 
 use crate::codes::{self, Code};
 use crate::fault::{Fault, UserError};
 use crate::id::ModelName;
 
-/// Failed to get an answer from a model.
+/// A failure to get a reply from a model.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ModelError {
     /// No provider or model of this name is configured.
     #[error("unknown model `{model}`; available: {known}")]
     Unknown {
-        /// What was asked for.
+        /// The requested model.
         model: String,
-        /// What there is, for people.
+        /// The available models, formatted for display.
         known: String,
     },
-    /// The provider needs a key and there is none.
+    /// The provider requires an API key, and none is set.
     #[error(
         "the provider `{provider}` needs an API key in the environment variable {variable}, or in a UTF-8 file named by {variable}_FILE"
     )]
     KeyMissing {
-        /// The provider.
         provider: String,
         /// The environment variable that is empty.
         variable: String,
     },
-    /// The provider refused the key.
+    /// The provider rejected the key.
     #[error("the provider `{provider}` rejected the API key: {detail}")]
     KeyRefused {
-        /// The provider.
         provider: String,
-        /// What it said, shortened and without keys.
+        /// The provider's message, truncated and with keys redacted.
         detail: String,
     },
-    /// The provider does not serve this account: no quota, no money, a plan or a region without the model.
+    /// The provider does not serve this account: its quota or credit is exhausted, or its plan or region excludes the
+    /// model.
     #[error("the provider `{provider}` denied access to this account: {detail}")]
     AccountRefused {
-        /// The provider.
         provider: String,
-        /// What it said, shortened.
+        /// The provider's message, truncated.
         detail: String,
     },
     /// The provider does not have the model.
     #[error("the provider `{provider}` does not offer the model `{model}`: {detail}")]
     ModelMissing {
-        /// The provider.
         provider: String,
-        /// The model's name there.
+        /// The model's name at the provider.
         model: String,
-        /// What it said, shortened.
+        /// The provider's message, truncated.
         detail: String,
     },
-    /// The prompt is longer than the model can take.
+    /// The prompt exceeds the model's context window.
     #[error("the prompt is too long for the model: {detail}")]
     PromptTooLong {
-        /// The provider.
         provider: String,
-        /// What it said, shortened.
+        /// The provider's message, truncated.
         detail: String,
     },
-    /// A content filter of the provider does not let the request through.
+    /// The provider's content filter blocked the request.
     #[error("the content filter of the provider `{provider}` blocked the request: {detail}")]
     Filtered {
-        /// The provider.
         provider: String,
-        /// What it said, shortened.
+        /// The provider's message, truncated.
         detail: String,
     },
-    /// The provider refused this request and would refuse it again.
+    /// The provider rejected this request and would reject it again.
     #[error("the provider `{provider}` rejected the request: {detail}")]
     Refused {
-        /// The provider.
         provider: String,
-        /// What it said, shortened.
+        /// The provider's message, truncated.
         detail: String,
     },
-    /// All tries failed for reasons that may pass.
+    /// All tries failed for transient reasons.
     #[error("the provider `{provider}` failed {}: {detail}", times(*.attempts))]
     Unavailable {
-        /// The provider.
         provider: String,
-        /// How often it was asked.
+        /// The number of tries.
         attempts: u32,
-        /// The last failure, shortened.
+        /// The last failure, truncated.
         detail: String,
     },
-    /// The model is unavailable, and its fallback is to take the task over.
+    /// The model is unavailable, and its fallback should take over the task.
     #[error("`{from}` is unavailable; its fallback is `{to}`")]
     FallBack {
-        /// The model.
+        /// The unavailable model.
         from: ModelName,
-        /// Its fallback.
+        /// The fallback model.
         to: ModelName,
     },
-    /// The answer could not be understood as the protocol demands.
+    /// The response does not conform to the provider's protocol.
     #[error("the provider `{provider}` returned a malformed response: {detail}")]
     Malformed {
-        /// The provider.
         provider: String,
-        /// What was wrong, shortened.
+        /// A description of the problem, truncated.
         detail: String,
     },
 }
 
-/// How often a provider has failed, before the words of its last failure.
+/// Formats the number of tries for an error message, in which the last error follows it.
 fn times(attempts: u32) -> String {
     match attempts {
         1 => "once".to_owned(),
@@ -113,7 +105,7 @@ fn times(attempts: u32) -> String {
 }
 
 impl ModelError {
-    /// What the runtime does about it.
+    /// Returns the fault class, which determines how the runtime handles the error.
     pub const fn fault(&self) -> Fault {
         match self {
             Self::Unavailable { .. } | Self::FallBack { .. } | Self::Malformed { .. } => Fault::Transient,
@@ -128,7 +120,8 @@ impl ModelError {
         }
     }
 
-    /// Whether every other request would meet the same: then the job waits for a person instead of failing task by task.
+    /// Whether every other request would fail in the same way. If so, the job waits for a person instead of failing
+    /// task by task.
     pub const fn concerns_all(&self) -> bool {
         !matches!(
             self,
@@ -136,7 +129,7 @@ impl ModelError {
         )
     }
 
-    /// The stable code.
+    /// Returns the stable error code.
     pub const fn code(&self) -> &'static Code {
         match self {
             Self::Unknown { .. } => &codes::MODEL_UNKNOWN,

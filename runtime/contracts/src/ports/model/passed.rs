@@ -1,4 +1,5 @@
-//! Fields of a request in one of `OpenAI`'s APIs that reach a provider of the same API unchanged.
+//! Passthrough fields: fields of a request in one of `OpenAI`'s APIs that are forwarded unchanged to a provider with
+//! the same API.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,13 +15,13 @@ pub enum ModelApi {
     Responses,
     /// Anthropic's Messages.
     Messages,
-    /// The count of the tokens of a Messages request.
+    /// Token counting for a Messages request.
     TokenCount,
     /// `OpenAI`'s embeddings.
     Embeddings,
 }
 
-/// The fields that mean the same in both APIs.
+/// The fields that have the same meaning in the Chat Completions and Responses APIs.
 const COMMON: [&str; 2] = ["parallel_tool_calls", "top_p"];
 
 const CHAT_ONLY: [&str; 11] = [
@@ -40,7 +41,8 @@ const CHAT_ONLY: [&str; 11] = [
 const RESPONSES_ONLY: [&str; 2] = ["text", "truncation"];
 
 impl ModelApi {
-    /// Whether a field may be passed on. It is an allowlist, because an unknown field may raise the price or run a hosted tool.
+    /// Whether a field may be passed through. This is an allowlist, because an unknown field could raise the price or
+    /// run a hosted tool.
     pub fn passes(self, field: &str) -> bool {
         match self {
             Self::Chat => COMMON.contains(&field) || CHAT_ONLY.contains(&field),
@@ -49,7 +51,7 @@ impl ModelApi {
         }
     }
 
-    /// Whether a model writes the response.
+    /// Whether a model generates the response, unlike for token counts and embeddings.
     pub const fn generates(self) -> bool {
         matches!(self, Self::Chat | Self::Responses | Self::Messages)
     }
@@ -66,13 +68,13 @@ pub struct PassedFields {
 }
 
 impl PassedFields {
-    /// Returns a field that a provider with this API would not receive.
+    /// Returns the first field that would not be passed through to a provider with this API.
     pub fn lost(&self, api: Option<ModelApi>) -> Option<&str> {
         let mut names = self.fields.keys().map(String::as_str);
         names.find(|name| !api.is_some_and(|api| api.passes(name)))
     }
 
-    /// Adds the fields to a request's body. An object is merged with the one that the body has.
+    /// Adds the fields to a request body. An object is merged into the body's existing object of the same name.
     pub fn add_to(&self, api: ModelApi, body: &mut Value) {
         for (name, value) in self.fields.iter().filter(|(name, _)| api.passes(name)) {
             match (&mut body[name], value) {

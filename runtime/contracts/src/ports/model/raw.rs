@@ -1,4 +1,4 @@
-//! Requests and responses of the model endpoint, kept as the JSON text that their sender wrote.
+//! Requests and responses of the model endpoint, preserved as their original JSON text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,70 +13,70 @@ use crate::id::ModelName;
 pub struct RawRequest {
     /// The client's protocol.
     pub api: ModelApi,
-    /// A JSON object with every field that is not held elsewhere.
+    /// A JSON object with all fields that are not stored separately.
     pub fields: String,
     /// The messages or input items, each as JSON.
     pub items: Vec<String>,
-    /// The header `anthropic-beta`.
+    /// The value of the `anthropic-beta` header.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub betas: String,
-    /// How the client wants its response. It is not recorded, so it may differ on replay.
+    /// The client's options for the response. They are not recorded, so they may differ on replay.
     #[serde(default)]
     pub delivery: Delivery,
-    /// What its agent has looked up. No client can supply it.
+    /// Data that the agent has resolved for the request. A client cannot supply it.
     #[serde(skip)]
     pub resolved: Resolved,
 }
 
 impl RawRequest {
-    /// Returns the whole conversation, with what it refers to filled in.
+    /// Returns the whole conversation, with references to earlier responses expanded.
     pub fn conversation(&self) -> &[String] {
         self.resolved.items.as_ref().unwrap_or(&self.items)
     }
 }
 
-/// The parts of a request that do not change what the model is asked.
+/// The parts of a request that do not affect the model's input.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Delivery {
     /// A JSON object with the fields that only label the request, such as `user`.
     pub labels: String,
-    /// Whether the response is a stream.
+    /// Whether the response is streamed.
     pub streams: bool,
     /// Whether a stream of chat completions ends with its token counts.
     pub streams_usage: bool,
-    /// The id of a response that anthill writes.
+    /// The ID to use if anthill generates the response.
     pub id: String,
-    /// Whether that id is a receipt for lessons, and so replaces the provider's.
+    /// Whether `id` is a receipt for lessons, and therefore replaces the provider's ID.
     pub is_receipt: bool,
     /// The model as the client named it.
     pub model: String,
     /// The time of the request, in seconds since the Unix epoch.
     pub created: u64,
-    /// In a worker's call, the model that `model` stands for, or why the task cannot use it.
+    /// For a worker's call, the model that `model` resolves to, or the reason why the task cannot use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub own_model: Option<Result<ModelName, String>>,
-    /// The name or the host of the provider that the worker's agent has addressed.
+    /// The name or host of the provider that the worker's agent addressed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub addressee: String,
 }
 
-/// Facts about a request that its agent establishes before it is reserved.
+/// Data about a request that its agent resolves before the request's cost is reserved.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Resolved {
-    /// The conversation, if it refers to earlier responses.
+    /// The expanded conversation, if the request refers to earlier responses.
     pub items: Option<Vec<String>>,
     /// The reasoning of earlier turns, by the name of each turn's first tool call.
     pub states: BTreeMap<Digest, ProviderState>,
-    /// The size of the prompt without images and files.
+    /// The size of the prompt, excluding images and files.
     pub text_bytes: usize,
-    /// The size of the files in it.
+    /// The size of the files in the prompt.
     pub file_bytes: usize,
-    /// The number of its images.
+    /// The number of images in the prompt.
     pub images: usize,
-    /// The features that it uses and that an operator has to allow.
+    /// The features that the request uses and that an operator must allow.
     pub guarded: BTreeSet<String>,
-    /// Whether it belongs to no task, so that nothing replays it.
+    /// Whether the request belongs to no task, and is therefore never replayed.
     pub is_plain_call: bool,
 }
 
@@ -84,15 +84,15 @@ pub struct Resolved {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RawReply {
-    /// The whole response as JSON, or the `error` object of a refusal.
+    /// The whole response as JSON, or the `error` object if the request was rejected.
     pub body: String,
-    /// The HTTP status and the error code, if the request was refused.
+    /// The HTTP status and the error code, if the request was rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<(u16, String)>,
-    /// The request's hints that the provider's protocol has no place for.
+    /// The request's hints that the provider's protocol cannot express.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignored: Vec<String>,
-    /// The recorded request, once there is one.
+    /// The digest of the request, once it has been recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<Digest>,
 }
@@ -100,10 +100,10 @@ pub struct RawReply {
 /// A part of a streamed response, for the client of the model endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relayed {
-    /// A try begins, without these hints.
+    /// A try starts. Lists the request's hints that it ignores.
     Begin(Vec<String>),
-    /// Server-sent events that the client may have at once.
+    /// Server-sent events that may be sent to the client immediately.
     Events(String),
-    /// Events that wait until the response is in the journal.
+    /// Events that must be buffered until the response is journaled.
     Held(String),
 }

@@ -9,7 +9,7 @@ use super::passed::PassedFields;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ModelSettings {
-    /// How much the model reasons before it answers.
+    /// The amount of reasoning that the model does before it answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reasoning_effort: Option<Effort>,
     /// Sampling temperature.
@@ -41,7 +41,7 @@ impl ModelSettings {
     }
 }
 
-/// How much a model reasons before it answers.
+/// The amount of reasoning that a model does before it answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Effort {

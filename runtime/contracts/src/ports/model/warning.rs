@@ -1,4 +1,4 @@
-//! Problems with a model call that do not fail it, but that a person should know about.
+//! Warnings: problems with a model call that do not fail it, but that a person should know about.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::id::ModelName;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ModelWarning {
-    /// The server counted far fewer tokens than the prompt can have.
+    /// The server reported far fewer tokens than the prompt must contain.
     PromptTruncated {
         /// The model.
         model: ModelName,
@@ -30,12 +30,12 @@ pub enum ModelWarning {
         /// Its fallback.
         to: ModelName,
     },
-    /// An output limit that the budget had lowered truncated a response.
+    /// A response was truncated by an output limit that the budget had lowered.
     LoweredLimitReached {
         /// The model.
         model: ModelName,
     },
-    /// The model has no price, so its calls were booked without a cost in dollars.
+    /// The model has no price, so its calls were recorded without a cost in dollars.
     Unpriced {
         /// The model.
         model: ModelName,

@@ -1,7 +1,8 @@
-//! The tools, programs, contracts and plans beside roles that have neither a manifest nor a `roles/` folder.
+//! Finds the tools, programs, contracts and plans ("parts") of roles that have neither a manifest nor a `roles/`
+//! directory.
 //!
-//! Such roles may be in any project, whose folders of these names may hold unrelated files. So a file is loaded only if a role refers
-//! to it, or if it has the form of a part and is in a directory of roles.
+//! Such roles can be in any project, where directories with these names may contain unrelated files. A file is
+//! therefore loaded only if a role refers to it, or if it looks like a part and is in a directory of roles.
 
 use std::path::Path;
 
@@ -14,12 +15,12 @@ use serde_json::Value;
 
 use super::{FILES_MAX, Listing, Scope, invalid, read_file};
 
-/// The place of the roles.
+/// The location of the roles within a directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Roles {
-    /// They are the directory's own Markdown files.
+    /// The roles are the directory's own Markdown files.
     Directory,
-    /// They are one file of it, or its coding assistants' agents.
+    /// The roles are a single file, or the agents of the project's coding assistants.
     Selected,
 }
 
@@ -33,7 +34,7 @@ impl Roles {
     }
 }
 
-/// Whether a file of an archive has to be read before [`select`] can decide on it.
+/// Whether an archive entry must be read before [`select`] can decide whether to include it.
 pub(in crate::bundles) fn is_candidate(layout: Layout, path: &str) -> bool {
     let Some((folder, rest)) = path.split_once('/').filter(|_| !layout.has_parts()) else {
         return false;
@@ -74,7 +75,7 @@ pub(super) fn add(directory: &Path, roles: Roles, files: &mut Files) -> Result<(
     }
     let mut candidates = Vec::from_iter(std::mem::take(&mut listing.found));
     let before = files.len();
-    // A plan may name a tool, and a tool a contract or another tool.
+    // Repeat until nothing is added: a plan may refer to a tool, and a tool to a contract or another tool.
     while let Some(position) = candidates.iter().position(|(name, file)| {
         let bytes = file.as_ref().ok().and_then(|file| read_file(file).ok());
         !files.contains_key(name) && is_part(name, bytes.as_deref(), roles, files)
@@ -85,7 +86,8 @@ pub(super) fn add(directory: &Path, roles: Roles, files: &mut Files) -> Result<(
     if needs_programs(files) {
         listing.add(PROGRAMS, Scope::Tree)?;
     }
-    // A tool never comes without the rules that limit it. A policy with a `default` of `allow` is a node's, and no bundle's.
+    // Never load a tool without the policy that restricts it. A policy whose `default` is `allow` belongs to a node,
+    // not to a bundle.
     let policy = std::fs::read_to_string(directory.join(POLICY)).unwrap_or_default();
     let is_of_node = policy
         .lines()
@@ -96,7 +98,7 @@ pub(super) fn add(directory: &Path, roles: Roles, files: &mut Files) -> Result<(
     read_found(&mut listing, files)
 }
 
-/// Adds the parts of the bundle or project above a folder such as `roles` or `.claude/agents`.
+/// Adds the parts of the bundle or project that contains a directory such as `roles` or `.claude/agents`.
 pub(super) fn add_above(folder: &Path, files: &mut Files) -> Result<(), UserError> {
     let name = AGENT_FOLDERS
         .into_iter()

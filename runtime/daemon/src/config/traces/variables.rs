@@ -1,7 +1,7 @@
 //! The `OTEL_*` variables, read as the OpenTelemetry specification defines them.
 //!
-//! They are often set for all programs of a machine, so a value that is invalid or unsupported gives a warning and does not
-//! stop a command. A warning never repeats an address or a header, which may hold a credential.
+//! They are often set machine-wide, so an invalid or unsupported value produces a warning instead of an error. Warnings
+//! never include an address or a header, which may contain a credential.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,16 +18,16 @@ const SAMPLER: &str = "OTEL_TRACES_SAMPLER";
 const SAMPLER_ARGUMENT: &str = "OTEL_TRACES_SAMPLER_ARG";
 const TRACES_ENDPOINT: &str = "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT";
 
-/// The collector of a process that selects the OTLP exporter and names no endpoint.
+/// The endpoint used if the OTLP exporter is selected without one.
 const DEFAULT_ENDPOINT: &str = "http://localhost:4318";
 
-/// The standard's exporters besides `otlp` and `none`.
+/// The standard exporters other than `otlp` and `none`.
 const OTHER_EXPORTERS: [&str; 5] = ["console", "jaeger", "logging", "otlp/stdout", "zipkin"];
 
-/// The standard's substitute for no timeout.
+/// The duration that the specification substitutes for an infinite timeout.
 const INDEFINITE: Duration = Duration::from_millis(i32::MAX as u64);
 
-/// The low bits of a trace id that W3C Trace Context requires to be random.
+/// The number of low bits of a trace ID that W3C Trace Context requires to be random.
 const RANDOM_BITS: u32 = 56;
 
 /// Settings of the trace exporter that come from the environment.
@@ -41,22 +41,21 @@ pub struct ExportOptions {
     pub timeout: Option<Duration>,
     /// Whether requests are compressed.
     pub is_gzip: bool,
-    /// A PEM file of further certificate authorities.
+    /// A PEM file with additional CA certificates.
     pub certificate: Option<PathBuf>,
     /// Attributes that describe this process.
     pub resource: BTreeMap<String, String>,
     /// Selects the jobs that are exported.
     pub sampler: Sampler,
-    /// The variables that were ignored, each with its reason.
+    /// A warning for each ignored variable.
     pub warnings: Vec<String>,
 }
 
-/// A variable that is set. Its `Debug` form omits the value.
+/// An environment variable that is set. Its `Debug` output omits the value.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Variable {
-    /// Its name.
     pub name: String,
-    /// Its value, trimmed.
+    /// The trimmed value.
     pub value: String,
 }
 
@@ -66,7 +65,7 @@ impl fmt::Debug for Variable {
     }
 }
 
-/// Selects traces by their ids, so every process decides alike. The default selects all.
+/// Samples traces by ID, so that every process makes the same decision. The default samples all traces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sampler {
     /// Traces whose random bits are below this value are dropped.
@@ -76,12 +75,12 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Whether a trace that starts with a job is exported.
+    /// Whether to export a trace whose root span is a job.
     pub const fn keeps_root(self, trace_id: u128) -> bool {
         trace_id % (1 << RANDOM_BITS) >= self.threshold
     }
 
-    /// Whether a job within its submitter's trace is exported.
+    /// Whether to export a job that is part of its submitter's trace.
     pub const fn keeps_child(self, trace_id: u128) -> bool {
         self.is_parent_based || self.keeps_root(trace_id)
     }
@@ -89,22 +88,21 @@ impl Sampler {
 
 /// The address that traces are sent to.
 pub(super) enum Destination {
-    /// None.
+    /// Traces are not exported.
     Off,
     /// A collector's base URL.
     Base(String),
-    /// The whole URL.
+    /// The full URL of the traces endpoint.
     Exact(String),
 }
 
-/// Reads variables, and collects warnings about them.
+/// Reads `OTEL_*` variables and collects warnings about them.
 pub(super) struct Variables<'a> {
     lookup: &'a dyn Fn(&str) -> Option<String>,
     warnings: Vec<String>,
 }
 
 impl<'a> Variables<'a> {
-    /// Reads variables with this function.
     pub(super) fn new(lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
         Self {
             lookup,
@@ -112,7 +110,6 @@ impl<'a> Variables<'a> {
         }
     }
 
-    /// Returns the warnings about the variables that were read.
     pub(super) fn into_warnings(self) -> Vec<String> {
         self.warnings
     }
@@ -155,9 +152,9 @@ impl<'a> Variables<'a> {
         }
     }
 
-    /// Returns the options of an exporter that is on.
+    /// Returns the export options. Call this only if export is enabled.
     pub(super) fn options(&mut self) -> ExportOptions {
-        // An endpoint that was ignored for its protocol has its warning already.
+        // If an endpoint was ignored because of its protocol, that has already produced a warning.
         let protocol = self.otlp("PROTOCOL");
         let protocol = protocol.filter(|protocol| !is_grpc(protocol) || self.otlp("ENDPOINT").is_none());
         self.choice(protocol, &["http/protobuf"]);
@@ -261,7 +258,7 @@ impl<'a> Variables<'a> {
         ratio
     }
 
-    /// Returns the supported value that a variable has, ignoring case.
+    /// Matches a variable against the `supported` values, ignoring case. Records a warning if none matches.
     fn choice(&mut self, variable: Option<Variable>, supported: &[&'static str]) -> Option<&'static str> {
         let Variable { name, value } = variable?;
         let found = supported.iter().find(|known| known.eq_ignore_ascii_case(&value));
@@ -275,7 +272,7 @@ impl<'a> Variables<'a> {
         found.copied()
     }
 
-    /// Returns a setting of the OTLP exporter. The variable for traces replaces the general one.
+    /// Returns an OTLP exporter setting. The trace-specific variable overrides the general one.
     fn otlp(&self, setting: &str) -> Option<Variable> {
         self.get(&format!("OTEL_EXPORTER_OTLP_TRACES_{setting}"))
             .or_else(|| self.get(&format!("OTEL_EXPORTER_OTLP_{setting}")))
@@ -296,7 +293,7 @@ fn is_grpc(protocol: &Variable) -> bool {
     protocol.value.eq_ignore_ascii_case("grpc")
 }
 
-/// Parses the address of an HTTP server.
+/// Parses an HTTP or HTTPS URL.
 pub(super) fn http_url(text: &str) -> Option<Url> {
     let url = Url::parse(text.trim()).ok();
     url.filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host())

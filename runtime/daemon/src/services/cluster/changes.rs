@@ -1,4 +1,4 @@
-//! Control changes: applying those of any node here, and waiting until all nodes have applied them.
+//! Propagation of control changes: applies them on this node, and waits until all nodes have applied them.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,21 +15,21 @@ use tracing::{info, warn};
 
 use super::{Cluster, lock};
 
-/// How much longer than the longest lease a change may take to reach all nodes.
+/// The extra time, beyond the lease periods, that a change may take to reach all nodes.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The caches of a node that follow the control version.
+/// The subscribers that refresh this node's caches when the control version changes.
 #[derive(Default)]
 pub(super) struct Changes {
     followers: Mutex<Vec<Arc<Follower>>>,
-    /// The version that all followers have applied. It is locked while they run.
+    /// The version that all subscribers have applied. Locked while they run.
     applied: tokio::sync::Mutex<u64>,
 }
 
 struct Follower {
     spaces: Vec<ControlSpace>,
     apply: Box<dyn Fn() -> BoxFuture<'static, Result<(), UserError>> + Send + Sync>,
-    /// The newest version of its spaces when it last succeeded.
+    /// The newest version of `spaces` that was applied successfully.
     seen: Mutex<Option<u64>>,
 }
 
@@ -52,7 +52,8 @@ impl Follower {
 }
 
 impl Cluster {
-    /// Calls `apply` once soon, and after every change in these spaces, until it succeeds. A single daemon never calls it.
+    /// Calls `apply` shortly after registration and after every change in `spaces`, retrying until it succeeds. A
+    /// single daemon never calls it.
     pub fn on_change(
         &self,
         spaces: &[ControlSpace],
@@ -72,7 +73,7 @@ impl Cluster {
         let mut applied = self.0.changes.applied.lock().await;
         let polled = Arc::clone(&self.0.polls.borrow());
         let followers = lock(&self.0.changes.followers).clone();
-        // One that fails must not keep another from applying a `kill`.
+        // Run all of them, so that one failure cannot prevent another from applying a `kill`.
         let outcomes = join_all(followers.iter().map(|follower| follower.follow(&polled))).await;
         outcomes.into_iter().collect::<Result<(), _>>()?;
         let version = control_version(&polled);
@@ -83,20 +84,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until every node, this one included, has applied all changes that are stored now, or has departed.
+    /// Waits until every node, including this one, has applied all currently stored changes or has departed.
     pub async fn applied_everywhere(&self) -> Result<(), UserError> {
         if !self.0.is_shared {
             return Ok(());
         }
         let longest = self.cards().values().map(|card| card.lease_ms).max();
-        // An observation may be restarted once.
+        // Allow two lease periods, because the observation of a silent node may restart once.
         let patience = 2 * Duration::from_millis(longest.unwrap_or_default()) + GRACE;
         let waiting = async {
             let node_id = self.0.node_id;
             let renewal = None;
             let version = control_version(&self.0.prompt.poll(Poll { node_id, renewal }).await?);
             self.hurry();
-            // The sender lives in `self`.
+            // Cannot fail, because `self` owns the sender.
             let _ = self
                 .polls()
                 .wait_for(|polled| is_applied_everywhere(polled, version))
@@ -109,7 +110,7 @@ impl Cluster {
         }
     }
 
-    /// Applies the changes of every poll.
+    /// Applies changes after every poll.
     pub(super) async fn keep_applying(self) {
         let mut polls = self.polls();
         let mut is_failing = false;

@@ -21,19 +21,19 @@ use tracing::{debug, warn};
 
 use super::{Cluster, lock};
 
-/// How long a command waits for its handler, which a node that is starting may not have registered yet.
+/// The time that a command waits for its handler, which a starting node may not have registered yet.
 const HANDLER_WAIT: Duration = Duration::from_secs(10);
 
-/// How long the id of a handled command is remembered, in case a delayed attempt stores it again.
+/// The time for which a handled command's ID is remembered, in case a delayed attempt stores it again.
 const MEMORY: Duration = Duration::from_mins(1);
 
-/// How often a waiting sender checks its own lease.
+/// The interval at which a waiting sender checks its own lease.
 const LEASE_CHECK: Duration = Duration::from_secs(1);
 
-/// Turns a request in JSON into its reply.
+/// Maps a JSON request to its JSON reply.
 type Handler = Arc<dyn Fn(&[u8]) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
-/// The handlers of a node, and its commands that await a reply.
+/// A node's command handlers, and the commands that it has sent and that await a reply.
 #[derive(Default)]
 pub(super) struct Commands {
     handlers: watch::Sender<BTreeMap<&'static str, Handler>>,
@@ -54,7 +54,7 @@ impl Commands {
 }
 
 impl Cluster {
-    /// Handles the requests of a topic until the node leaves.
+    /// Registers the handler for `topic`, which runs until the node leaves.
     pub fn serve<Q: DeserializeOwned, A: Serialize + 'static>(
         &self,
         topic: &'static str,
@@ -69,7 +69,8 @@ impl Cluster {
         });
     }
 
-    /// Sends a request to a node and returns its reply. After an error of the cluster, the request may have been handled.
+    /// Sends a request to a node and returns its reply. If the error comes from the cluster itself, the request may
+    /// still have been handled.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         node_id: NodeId,
@@ -79,7 +80,7 @@ impl Cluster {
         self.ask_by(false, node_id, topic, request).await
     }
 
-    /// Like [`Self::ask`], over the link between the nodes if that works.
+    /// Like [`Self::ask`], but uses the direct link between the nodes if possible.
     pub(crate) async fn ask_directly<Q: Serialize, A: DeserializeOwned>(
         &self,
         node_id: NodeId,
@@ -119,7 +120,7 @@ impl Cluster {
         serde_json::from_slice(&reply).map_err(incompatible)?
     }
 
-    /// Starts the handlers of new commands and delivers replies, after every poll.
+    /// After every poll, starts handlers for new commands and delivers replies.
     pub(super) async fn keep_exchanging(self) {
         let mut polls = self.polls();
         let mut seen = BTreeMap::new();
@@ -133,13 +134,14 @@ impl Cluster {
         }
     }
 
-    /// `seen` holds the commands whose handler was started, with the time at which each was last open.
+    /// Runs one round of the exchange. `seen` maps each command whose handler was started to the time when it was last
+    /// pending.
     async fn exchange(
         &self,
         seen: &mut BTreeMap<CommandId, Duration>,
         tasks: &mut JoinSet<()>,
     ) -> Result<(), StoreError> {
-        // In this order, the poll is at least as new as its time.
+        // Read the time first, so that the poll is at least as new as `polled_at`.
         let polled_at = self.state().polled_at;
         let polled = Arc::clone(&self.0.polls.borrow());
         let mut wanted: Vec<_> = lock(&self.0.commands.sent).keys().copied().collect();
@@ -163,7 +165,7 @@ impl Cluster {
                 self.hurry();
             }
         }
-        // A recipient may have joined after a poll that is older than the command.
+        // Only a poll newer than the command counts, because the recipient may have joined after an older one.
         let is_gone =
             |sent: &Sent| sent.at < polled_at && polled.nodes.iter().all(|node| node.node_id != sent.to);
         let is_over = |id: &CommandId, sent: &mut Sent| {
@@ -176,7 +178,7 @@ impl Cluster {
                 let _ = sent.reply.send(reply);
             }
             let patient = Arc::clone(&self.0.patient);
-            // A command that stays is removed with this node's row.
+            // If this fails, the command is removed together with this node's row.
             tasks.spawn(async move { drop(patient.forget(id).await) });
         }
         Ok(())
@@ -231,7 +233,7 @@ impl Cluster {
         encode(&Err::<(), _>(failure))
     }
 
-    /// Waits until a reply cannot be expected any more.
+    /// Waits until this node's lease is lost or invalid, so that no reply can be expected, and returns the error.
     async fn distrusted(&self) -> UserError {
         loop {
             sleep(LEASE_CHECK).await;

@@ -14,7 +14,7 @@ use super::Cluster;
 pub(super) struct ActiveFormat {
     /// Absent for a single daemon, which always writes the newest format.
     database: OnceLock<Database>,
-    /// The format that was read last. It only rises.
+    /// The most recently read format. It never decreases.
     known: AtomicU8,
 }
 
@@ -23,7 +23,7 @@ impl Cluster {
         self.0.format.database.get_or_init(|| database);
     }
 
-    /// Returns whether data of a format may be written.
+    /// Whether data may be written in `format`.
     pub(crate) async fn has_format(&self, format: u8) -> Result<bool, UserError> {
         let ActiveFormat { database, known } = &self.0.format;
         let is_known = format <= known.load(Ordering::Relaxed).max(BASE_FORMAT);
@@ -35,7 +35,7 @@ impl Cluster {
         Ok(format <= active)
     }
 
-    /// Fails unless the format of a feature is active.
+    /// Fails unless `format`, which `feature` requires, is active.
     pub(crate) async fn require_format(&self, format: u8, feature: &str) -> Result<(), UserError> {
         if self.has_format(format).await? {
             return Ok(());

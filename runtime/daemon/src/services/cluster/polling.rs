@@ -1,4 +1,4 @@
-//! The poll that renews the lease, and the expiry of silent nodes.
+//! The polling loop that renews the lease, and the expiry of silent nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use super::Cluster;
 use crate::metrics::{CLUSTER_NODES, LEASE_REMAINING_SECONDS, LEASES_EXPIRED, LEASES_LOST};
 
-/// The shortest pause between two polls.
+/// Minimum delay between two polls.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 impl Cluster {
@@ -24,12 +24,12 @@ impl Cluster {
         if self.0.is_shared {
             self.0.wake.notify_one();
         } else {
-            // Tables in memory respond at once, and a poll of them cannot fail.
+            // In-memory tables respond immediately and cannot fail.
             let _ = self.poll().now_or_never();
         }
     }
 
-    /// Polls at once, and then at growing intervals, because more is likely to follow.
+    /// Polls immediately, and then at growing intervals, because more activity is likely to follow.
     pub(super) fn hurry(&self) {
         self.state().hurried_at = Some(self.0.clock.mono());
         self.poll_now();
@@ -69,7 +69,7 @@ impl Cluster {
         while !self.state().lease.is_over() {
             self.measure();
             sleep(PAUSE_MIN).await;
-            // The timeout is the usual way out.
+            // Timing out is the normal case.
             let _ = timeout(self.pause(), self.0.wake.notified()).await;
             let outcome = self.poll_hedged().await;
             match &outcome {
@@ -87,7 +87,7 @@ impl Cluster {
         warn!(node_id = %self.0.node_id, "this node's lease was expired; other nodes continue its jobs");
     }
 
-    /// Removes the nodes that have been silent for a whole period.
+    /// Expires the nodes that have been silent for a whole lease period.
     pub(super) async fn keep_expiring(self) {
         let mut polls = self.polls();
         while polls.changed().await.is_ok() {
@@ -107,8 +107,8 @@ impl Cluster {
         }
     }
 
-    /// Polls, with further attempts beside a slow one. A dead connection must not cost the lease, and a timeout would keep a node from
-    /// ever reaching a slow database.
+    /// Polls, and starts parallel attempts if the first one is slow. A dead connection must not cost the lease, but a
+    /// plain timeout would prevent a node from ever reaching a slow database.
     async fn poll_hedged(&self) -> Result<(), StoreError> {
         let patience = Duration::from_millis(self.state().card.lease_ms) / 3;
         let others = async {
@@ -127,7 +127,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the rest of the pause after [`PAUSE_MIN`].
+    /// Returns the remaining delay until the next poll, after [`PAUSE_MIN`] has elapsed.
     fn pause(&self) -> Duration {
         let state = self.state();
         let now = self.0.clock.mono();

@@ -1,6 +1,7 @@
-//! Commands and live data over the fleet's links, which are faster than the command table but may lose a message.
+//! Sends commands and live data over the fleet's links, which are faster than the command table but may lose messages.
 //!
-//! A command without a prompt reply is stored in the table too, under the same ID. Its recipient handles the copy that comes first.
+//! A command that gets no timely reply is also stored in the table, under the same ID. The recipient handles whichever
+//! copy arrives first.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,29 +19,30 @@ use tokio::time::timeout;
 
 use super::{Cluster, lock};
 
-/// The wait for a reply, after which a command is stored.
+/// The time to wait for a direct reply before the command is stored in the table.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long a handled command is remembered beyond the longest lease. By then its sender has stored it or lost its lease.
+/// The time for which a handled command is remembered, in addition to two lease periods. By then its sender has stored
+/// it or lost its lease.
 const MEMORY: Duration = Duration::from_mins(1);
 
-/// Most unread items of a feed. Further ones are dropped.
+/// Maximum number of unread items in a feed. Further items are dropped.
 const ITEMS_MAX: usize = 1024;
 
-/// Queues a message for the node with this number in the fleet.
+/// Queues a message for the node with the given fleet number, and returns whether it was queued.
 type Link = Box<dyn Fn(u64, Vec<u8>) -> bool + Send + Sync>;
 type Reply = Arc<SetOnce<Vec<u8>>>;
 
-/// A message is its kind, its sender, its recipient and an ID, followed by a body.
+/// The kind of a relayed message. A message consists of its kind, sender, recipient and ID, followed by a body.
 #[derive(Serialize, Deserialize)]
 enum Kind {
     /// A command with this topic.
     Command(String),
-    /// An item of a feed, or a reply. An empty reply asks for the table.
+    /// A feed item or a reply. An empty reply makes the sender fall back to the command table.
     Item,
-    /// The command was not stored, and will not be.
+    /// The sender has its reply, and will never store the command in the table.
     Settled,
-    /// Nobody reads the feed.
+    /// The feed has no reader.
     Closed,
 }
 
@@ -48,9 +50,9 @@ enum Kind {
 pub(super) struct Relay {
     link: OnceLock<Link>,
     readers: Mutex<BTreeMap<[u8; 16], mpsc::Sender<Vec<u8>>>>,
-    /// For each feed that this node writes, the mark that it is closed.
+    /// For each feed that this node writes to, a flag that is set when the reader closes it.
     writers: Mutex<BTreeMap<[u8; 16], Weak<SetOnce<()>>>>,
-    /// Each command's arrival, and its reply if it came over a link first.
+    /// The arrival time of each command, and its reply if it arrived over a link first.
     handled: Mutex<BTreeMap<CommandId, (Duration, Option<Reply>)>>,
     tasks: Mutex<JoinSet<()>>,
 }
@@ -61,11 +63,11 @@ impl Relay {
     }
 }
 
-/// Where another node writes to a [`Feed`].
+/// The address at which another node can write to a [`Feed`].
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct FeedAddress(NodeId, [u8; 16]);
 
-/// Items from another node, of which some may be lost.
+/// A lossy stream of items from another node.
 pub(crate) struct Feed {
     pub(crate) address: FeedAddress,
     items: mpsc::Receiver<Vec<u8>>,
@@ -95,7 +97,7 @@ impl Cluster {
         }
     }
 
-    /// Returns a function that writes to a feed, and reports whether that is still open.
+    /// Returns a function that writes an item to a feed and returns whether the feed is still open.
     pub(crate) fn feed_writer<T: Serialize>(
         &self,
         FeedAddress(to, id): FeedAddress,
@@ -112,7 +114,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a command over the link, and polls `storing` unless the reply comes in time.
+    /// Sends a command over the direct link, and falls back to `storing` if no reply arrives in time.
     pub(super) async fn send_directly(
         &self,
         id: CommandId,
@@ -135,7 +137,7 @@ impl Cluster {
         }
     }
 
-    /// Takes a command from the table, or returns the reply that its direct copy gets.
+    /// Claims a command from the table. If its direct copy arrived first, returns the reply to that copy instead.
     pub(super) fn claim_stored(&self, id: CommandId) -> Option<Reply> {
         lock(&self.0.relay.handled)
             .entry(id)
@@ -144,7 +146,7 @@ impl Cluster {
             .take()
     }
 
-    /// Handles a message of the node with this number in the fleet, if it is a live member.
+    /// Handles a message from the node with this fleet number, if that node is a live member.
     pub(crate) fn on_relayed(&self, number: u64, mut message: &[u8]) {
         let Ok((kind, from, to, id)) =
             rmp_serde::from_read::<_, (Kind, NodeId, NodeId, [u8; 16])>(&mut message)
@@ -197,12 +199,12 @@ impl Cluster {
             if !cluster.relay(from, &Kind::Item, id, &reply) {
                 cluster.relay(from, &Kind::Item, id, &[]);
             }
-            // Only this task sets it.
+            // Cannot fail, because only this task sets the reply.
             let _ = slot.set(reply);
         });
     }
 
-    /// Forgets what has ended.
+    /// Removes expired commands, closed feeds and finished tasks.
     pub(super) fn sweep_relay(&self) {
         let relay = &self.0.relay;
         let now = self.0.clock.mono();

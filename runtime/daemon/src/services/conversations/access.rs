@@ -1,4 +1,4 @@
-//! The conversations of one caller's tenant.
+//! The conversation API of one caller, scoped to its tenant.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -77,7 +77,7 @@ impl Access {
             hops: 0,
             since: None,
         };
-        // A disconnect must not leave a message without its wake.
+        // Run detached, so that a disconnect cannot leave a message without its wake.
         Box::pin(self.service.jobs.carry_out(async move {
             Ok((
                 Box::pin(service.send(&key, message, from, sender)).await?,

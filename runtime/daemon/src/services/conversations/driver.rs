@@ -1,4 +1,4 @@
-//! Advances one conversation until it is idle. Each step can be repeated, also by another node at the same time.
+//! Advances one conversation until it is idle. Every step is idempotent, even if another node runs it concurrently.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::bundles::SUMMARY;
 use crate::services::jobs::STRANDED;
 use crate::services::keys;
 
-/// These rejections follow the search for the idempotency key, so the turn has no job.
+/// Errors that are raised only after the idempotency key was looked up, and so prove that the turn has no job.
 static NO_ROOM: [&codes::Code; 4] = [
     &codes::NO_NODE,
     &codes::SERVER_BUSY,
@@ -33,20 +33,20 @@ static NO_ROOM: [&codes::Code; 4] = [
     &codes::TENANT_LIMIT,
 ];
 
-/// How long a stopped turn waits for its writes in flight.
+/// Maximum time that a stopped turn waits for its in-flight writes.
 const WRITE_WAIT_MAX: Duration = Duration::from_mins(2);
 
-/// What a turn needs next.
+/// The driver's next action for a turn.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once and never stored")]
 enum Step {
     Append(ConversationEvent, Attachment),
-    /// Waits until the job's run ends, after this frame.
+    /// Watches the job from after this frame until its run ends.
     Follow(JobId, u64),
     Sleep(Duration),
 }
 
 impl ConversationService {
-    /// Does all that is due, and then replaces these wakes with one for the next timer.
+    /// Processes everything that is due, then replaces `wakes` with a single wake for the next timer.
     pub(super) async fn drive(&self, address: &Address, wakes: &BTreeSet<String>) -> Result<(), UserError> {
         let log = self.advance(address).await?;
         let mut next = None;
@@ -61,7 +61,7 @@ impl ConversationService {
         Ok(())
     }
 
-    /// Returns the idle conversation, unless it is deleted.
+    /// Advances the conversation until it is idle, and returns its log. Returns `None` if it was deleted.
     async fn advance(&self, address: &Address) -> Result<Option<Log<'_>>, UserError> {
         if !self.logs.is_current(address).await? {
             return Ok(None);
@@ -100,7 +100,8 @@ impl ConversationService {
                 continue;
             };
             let step = match turn.job_id {
-                // Reading a new job would only hurry its projection.
+                // Do not inspect a job that was just submitted: that would only force an early update of its
+                // projection.
                 Some(job_id) if new_job.take() == Some(job_id) && turn.stop.is_none() => {
                     Step::Follow(job_id, 0)
                 }
@@ -118,10 +119,10 @@ impl ConversationService {
             match step {
                 Step::Append(event, attachment) => self.record(&mut log, &turn, event, attachment).await?,
                 Step::Sleep(time) => drop(tokio::time::timeout(time, changed).await),
-                // The stream of a job without a lead ends at once.
+                // The stream of a job without a lead ends immediately, so avoid a busy loop.
                 Step::Follow(job_id, seq) if followed.take() == Some((job_id, seq)) => sleep(TICK / 4).await,
                 Step::Follow(job_id, seq) => {
-                    // Frames matter only as a sign that another node is making progress.
+                    // Frames are needed only to detect that another node is making progress.
                     let from_seq = if self.node.is_leading(job_id) {
                         u64::MAX
                     } else {
@@ -134,7 +135,7 @@ impl ConversationService {
                         .await?;
                     tokio::select! {
                         _ = updates.count() => followed = Some((job_id, seq)),
-                        // Another node may have stopped the turn, and failed before it cancelled the job.
+                        // Another node may have stopped the turn and then failed before it cancelled the job.
                         _ = tokio::time::timeout(5 * TICK, changed) => {}
                     }
                 }
@@ -142,7 +143,8 @@ impl ConversationService {
         }
     }
 
-    /// Whether a stopped turn has a write in flight, which a cancel would put in doubt. `stopped` keeps the start of that wait.
+    /// Whether a stopped turn has a write in flight, which cancelling would leave in doubt. `stopped` tracks when this
+    /// wait started.
     async fn awaits_write(
         &self,
         turn: &Turn,
@@ -192,7 +194,8 @@ impl ConversationService {
         Ok(())
     }
 
-    /// A stopped turn is submitted too, because that is how to find the job that it may have already.
+    /// Submits the turn's job. A stopped turn is submitted too, because that is the way to find a job that it may
+    /// already have.
     async fn submit(&self, address: &Address, turn: &Turn) -> Result<Step, UserError> {
         if let Some(cause) = exhaustion(&turn.spec.budget) {
             return Ok(Step::Append(failure(turn, cause), Attachment::None));
@@ -214,7 +217,7 @@ impl ConversationService {
             spec.labels
                 .insert(JobSpec::RESTORED_LABEL.to_owned(), "true".to_owned());
             let key = key.clone();
-            // If the backup has its job already, that has no label.
+            // If the restored backup already contains the job, it has no label, so submit again without one.
             submitted = Some(control.submit(Submission { spec, key }).await).filter(
                 |result| !matches!(result, Err(problem) if problem.code == &codes::SUBMISSION_DIFFERS),
             );
@@ -224,7 +227,7 @@ impl ConversationService {
             None => control.submit(Submission { spec, key }).await,
         };
         let submitted = submitted.map_err(|problem| {
-            // The submitter may be told more of the operator's files than the sender.
+            // The error may reveal details of the operator's files that the submitter may see but the sender may not.
             if problem.code != &codes::BUNDLE_INVALID || turn.submitter() == turn.sender.caller {
                 return problem;
             }
@@ -283,7 +286,7 @@ impl ConversationService {
                 }
                 None => Step::Follow(job_id, row.seq),
                 Some(ReasonCode::Interrupted) if detail != STRANDED => Step::Follow(job_id, row.seq),
-                // Nobody is expected to resume these, and they would block the mailbox.
+                // Nobody is expected to resume these jobs, and they would block the queued messages.
                 Some(reason) if reason.ends_partial() || matches!(reason, ReasonCode::BudgetExhausted(_)) => {
                     Step::Append(
                         ConversationEvent::Stopped { to: turn.to, detail },

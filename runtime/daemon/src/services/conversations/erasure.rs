@@ -1,4 +1,4 @@
-//! Finds and erases the conversations, notes and tokens of a subject.
+//! Finds and erases the conversations, notes and tokens of an erasure subject.
 
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ use super::notes::Notes;
 use super::{ConversationService, WAKES};
 use crate::services::rows;
 
-/// The conversations of a subject.
+/// The stored conversations of an erasure subject.
 pub(crate) struct StoredConversations {
     logs: Logs,
     tenant: TenantId,
     subject: ErasureSubject,
     addresses: Vec<Address>,
-    /// The number of notes on the subject's end users.
+    /// The number of notes about the subject's end users.
     pub(crate) notes: u64,
     pub(crate) warnings: Vec<String>,
 }
@@ -83,7 +83,7 @@ impl StoredConversations {
         self.addresses.len() as u64
     }
 
-    /// Whether a conversation exists and is not one of these.
+    /// Whether a conversation exists and is not among those to be erased.
     pub(crate) async fn spares(&self, tenant: &TenantId, key: &str) -> Result<bool, UserError> {
         let head = self.logs.head(tenant, key).await?.1;
         Ok(head.is_some_and(|address| !self.addresses.contains(&address)))
@@ -97,7 +97,7 @@ impl StoredConversations {
         }
     }
 
-    /// Whether all data of this end user in the tenant is erased.
+    /// Whether the erasure includes all data of this end user in the tenant.
     fn covers(&self, user: Option<&String>) -> bool {
         match &self.subject {
             ErasureSubject::User(erased) => user == Some(erased),
@@ -105,7 +105,8 @@ impl StoredConversations {
         }
     }
 
-    /// Removes them. A daemon's service first ends their turns, which may write notes.
+    /// Erases the conversations, notes and tokens. If `service` is given, it first ends their turns, which may still
+    /// write notes.
     pub(crate) async fn erase(
         &self,
         service: Option<&Arc<ConversationService>>,

@@ -1,4 +1,4 @@
-//! Feedback on a reply: an entry for people, and a verdict for the knowledge.
+//! Feedback on a reply, which is logged as an entry and reported as a verdict for learning.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -73,7 +73,7 @@ impl ConversationService {
         };
         while !log.state.is_deleted {
             if let Some(entry) = log.append(event.clone(), Attachment::None).await? {
-                // The driver takes the snapshots, and removes an entry that came after a deletion.
+                // Wake the driver, which takes snapshots and removes any entry that was appended after a deletion.
                 self.wake(&log.address, entry.seq).await?;
                 return Ok(entry);
             }

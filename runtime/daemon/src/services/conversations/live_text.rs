@@ -1,6 +1,8 @@
-//! The text of replies in progress. It is in the memory of the node that runs the job, so that a reader can join at any time.
+//! The text of replies in progress. It is held in memory on the node that runs the job, so that a reader can join at
+//! any time.
 //!
-//! A text counts only until its run pauses or loses the job. The job may continue on another node, so the journal has the text then.
+//! A text is valid only until its run pauses or loses the job. The job may then continue on another node, so the
+//! journal becomes the source of the text.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,31 +21,32 @@ use super::{ConversationService, TICK};
 
 const TOPIC: &str = "turn text";
 
-/// The number of sweeps for which an unused text is kept, so that the reply of a cancelled turn finds it.
+/// The number of sweeps for which an unused text is retained, so that the reply of a cancelled turn can still use it.
 const SWEEPS_MAX: u32 = 30;
 
-/// A text, unless no agent on this node has started one.
+/// A watchable live text, which is `None` until an agent on this node starts writing.
 type Text = Arc<watch::Sender<Option<RunText>>>;
 
-/// The text that a run of a job has written.
+/// The text that one run of a job has written so far.
 struct RunText {
     text: String,
-    /// The length of its preface.
+    /// The length of the preface.
     start: usize,
     is_interrupted: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl RunText {
-    /// White space at the end is held back, because a reply has none.
+    /// Returns the text to show, or `None` if the run was interrupted. Trailing whitespace is trimmed, as it is in the
+    /// final reply.
     fn shown(&self) -> Option<&str> {
         (!(self.is_interrupted)()).then(|| self.text.trim_end())
     }
 }
 
-/// A job, the length and hash of the text that a reader has, and how long it waits for a change.
+/// A request for a text change: the job, the length and hash of the reader's current text, and the time to wait.
 type Request = (JobId, usize, Digest, Duration);
 
-/// The texts of this node, each with the sweeps since its last use.
+/// This node's live texts, each with the number of sweeps since its last use.
 #[derive(Default)]
 pub(super) struct LiveTexts(Mutex<HashMap<JobId, (Text, u32)>>);
 
@@ -131,7 +134,7 @@ impl ConversationService {
         });
     }
 
-    /// Waits until a node's text of a job differs from this one.
+    /// Waits up to `wait` until a job's text on `node` differs from `known`.
     pub(super) async fn text_change(
         &self,
         node: NodeId,
@@ -146,8 +149,8 @@ impl ConversationService {
             .ok()?
     }
 
-    /// Returns what a cancelled job wrote after its preface. It has no owner any more, so all nodes are asked, and only
-    /// that of its last run has a text.
+    /// Returns the text that a cancelled job wrote after its preface. The job no longer has an owner, so all nodes are
+    /// queried; only the node of its last run has a text.
     pub(super) async fn unfinished_text(&self, job_id: JobId, preface: &str) -> String {
         let cards = self.cluster.cards();
         let changes = futures::future::join_all(

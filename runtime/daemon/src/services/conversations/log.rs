@@ -1,7 +1,8 @@
-//! The stored form of conversations.
+//! The storage of conversation logs.
 //!
-//! A head leads from a hashed key to an ID. It is emptied and never removed, so that no version or ID is used twice. Below the ID
-//! are the entries (`e/`), message IDs (`m/`), the parts of large values (`p/`), shared writes (`w/`) and a snapshot (`s`).
+//! A head row maps a hashed key to a conversation ID. It is cleared but never removed, so that no version or ID is
+//! reused. The rows under an ID are the entries (`e/`), message IDs (`m/`), chunks of large values (`p/`), shared
+//! writes (`w/`) and a snapshot (`s`).
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,14 +26,15 @@ pub(super) const LOGS: ControlSpace = ControlSpace::ConversationLogs;
 const PAGE_ROWS: usize = 64;
 const SNAPSHOT_ENTRIES: u64 = 32;
 
-/// The entries that are read one by one. Mostly there are no more, and a listing would read rows beyond the log.
+/// The number of entries that are read individually before falling back to a listing. There are usually no more, and a
+/// listing would read rows beyond the log.
 const SINGLE_READS: u64 = 3;
 
-/// The limits of the cache of states.
+/// The size and age limits of the state cache.
 const CACHED_MAX: usize = 256;
 const CACHED_MS: u64 = 5 * 60_000;
 
-/// One life of a conversation. After a deletion, its key gets another ID.
+/// Identifies one conversation. After a deletion, the same key gets a new ID.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Address {
     pub(super) tenant: TenantId,
@@ -51,9 +53,9 @@ struct Record {
 pub(super) struct Logs {
     pub(super) control: Arc<dyn ControlStore>,
     pub(super) clock: Arc<dyn Clock>,
-    /// Announce this node's changes, by the first byte of the ID.
+    /// Notifications of this node's changes, sharded by the first byte of the ID.
     changes: Vec<Notify>,
-    /// The states after recent turns, by ID. Each saves the reading of a snapshot and the entries after it.
+    /// The states after recent turns, by ID. A hit avoids reading a snapshot and the entries after it.
     cached: Mutex<HashMap<Digest, CachedState>>,
 }
 
@@ -65,7 +67,7 @@ struct CachedState {
     at: Timestamp,
 }
 
-/// A conversation as far as it has been read.
+/// An open conversation log, with the state built from the entries read so far.
 pub(super) struct Log<'a> {
     logs: &'a Logs,
     pub(super) address: Address,
@@ -101,7 +103,7 @@ impl Logs {
         &self.changes[usize::from(address.id.as_bytes()[0])]
     }
 
-    /// Returns the version of a head, and the address in it.
+    /// Returns the version of a key's head row, and the address that it points to.
     pub(super) async fn head(
         &self,
         tenant: &TenantId,
@@ -116,7 +118,7 @@ impl Logs {
         Ok(self.head(&address.tenant, &address.key).await?.1.as_ref() == Some(address))
     }
 
-    /// Fills an empty head, unless another writer is first.
+    /// Creates a conversation under an empty head. Returns `false` if another writer got there first.
     pub(super) async fn create(
         &self,
         tenant: &TenantId,
@@ -132,7 +134,7 @@ impl Logs {
         rows::save(&*self.control, HEADS, &name, version, &address).await
     }
 
-    /// Returns the next addresses of a tenant; none only at the end.
+    /// Returns the next page of a tenant's addresses. It is empty only at the end.
     pub(super) async fn addresses(
         &self,
         tenant: &TenantId,
@@ -164,7 +166,7 @@ impl Logs {
             address,
         };
         let cached = self.cached().get(&log.address.id).cloned();
-        // A database that has failed over may have lost the entries of a cached state.
+        // Verify the cached state, because a database failover may have lost its entries.
         if let Some(cached) = cached
             && let Some(last) = self
                 .control
@@ -182,7 +184,7 @@ impl Logs {
         Ok(log)
     }
 
-    /// Opens a conversation unless it is damaged, which must not block work on the others.
+    /// Opens a conversation, or returns `None` if it is damaged, so that it does not block work on the others.
     pub(super) async fn open_readable(&self, address: &Address) -> Result<Option<Log<'_>>, StoreError> {
         match self.open(address.clone()).await {
             Err(error @ StoreError::Corrupt { .. }) => {
@@ -193,7 +195,7 @@ impl Logs {
         }
     }
 
-    /// Drops the states of idle conversations from memory.
+    /// Evicts the cached states of idle conversations.
     pub(super) fn sweep(&self) {
         let now = self.clock.now();
         self.cached()
@@ -204,7 +206,7 @@ impl Logs {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns one page of the entries after this number.
+    /// Returns one page of the entries that follow sequence number `after`.
     pub(super) async fn entries(
         &self,
         address: &Address,
@@ -247,7 +249,8 @@ impl Logs {
         Ok(records)
     }
 
-    /// Writes a value of any size. If it exceeds a row, the row holds the prefix of its parts.
+    /// Writes a value of any size. One that exceeds the row limit is stored in chunks, and the row contains their name
+    /// prefix.
     pub(super) async fn save(
         &self,
         address: &Address,
@@ -294,7 +297,7 @@ impl Logs {
     pub(super) async fn purge(&self, address: &Address) -> Result<(), StoreError> {
         let (version, current) = self.head(&address.tenant, &address.key).await?;
         if current.as_ref() == Some(address) {
-            // Once the key is free, they may be those of its next conversation.
+            // Remove the responses first: once the key is free, they may belong to its next conversation.
             self.remove_responses(address).await?;
             rows::save(
                 &*self.control,
@@ -312,10 +315,11 @@ impl Logs {
         self.remove_all(LOGS, &prefix).await
     }
 
-    /// Removes the stored responses to a conversation's messages and feedback, which start with its key.
+    /// Removes the cached API responses to a conversation's messages and feedback. They are recognized by the key at
+    /// the start of their body.
     async fn remove_responses(&self, address: &Address) -> Result<(), StoreError> {
         let start = format!(r#"{{"key":{},"seq":"#, serde_json::json!(address.key));
-        // A caller of all tenants acts for the default one.
+        // A caller with access to all tenants acts as the default tenant.
         let of_all = (address.tenant == TenantId::default()).then_some(None);
         for tenant in of_all.into_iter().chain([Some(&address.tenant)]) {
             let prefix = answers::beginning_of(tenant);
@@ -363,7 +367,7 @@ impl Log<'_> {
         }
     }
 
-    /// Appends an entry. If another writer was first, it reads that one's entries instead and returns `None`.
+    /// Appends an entry. If another writer got there first, reads the new entries instead and returns `None`.
     pub(super) async fn append(
         &mut self,
         event: ConversationEvent,

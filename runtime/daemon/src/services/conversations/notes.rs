@@ -1,4 +1,4 @@
-//! The notes of agents on end users. They are apart from the knowledge, and never gossiped.
+//! Agents' notes about end users. They are separate from the knowledge base and never gossiped.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,15 @@ use crate::services::rows;
 const SPACE: ControlSpace = ControlSpace::UserNotes;
 const NOTES_MAX: usize = 32;
 
-/// The later edit wins, so that applying one again changes nothing. For the same reason, a deleted note keeps its row.
+/// A stored note. The last edit wins, so reapplying an edit changes nothing. For the same reason, a deleted note
+/// retains its row.
 #[derive(Serialize, Deserialize)]
 struct Note {
     text: String,
     edit: (Timestamp, usize),
 }
 
-/// The notes whose rows have this prefix.
+/// A set of notes, identified by the prefix of their row names.
 pub(super) struct Notes(pub(super) String);
 
 impl Notes {
@@ -34,7 +35,7 @@ impl Notes {
         Self(format!("{tenant}/{}/", Digest::of(user.as_bytes())))
     }
 
-    /// A conversation without a user has its own notes.
+    /// Returns the notes of `user`, or the conversation's own notes if it has no user.
     pub(super) fn of(address: &Address, user: Option<&str>) -> Self {
         user.map_or_else(
             || Self(format!("{}/", address.id)),
@@ -54,14 +55,15 @@ impl Notes {
         Ok(notes)
     }
 
-    /// Deletes all notes. The row of the bare prefix keeps the time, so that a turn in progress restores none.
+    /// Deletes all notes. The deletion time is stored under the bare prefix, so that a turn in progress cannot restore
+    /// any.
     pub(super) async fn delete(&self, logs: &Logs) -> Result<(), StoreError> {
         let (version, _) = rows::load::<Timestamp>(&*logs.control, SPACE, &self.0).await?;
         rows::save(&*logs.control, SPACE, &self.0, version, &logs.clock.now()).await?;
         logs.remove_all(SPACE, &self.0).await
     }
 
-    /// `edit` is the time of the call and its position in its turn.
+    /// Writes or deletes a note. `edit` is the time of the tool call and its position in the turn.
     pub(super) async fn write(
         &self,
         control: &dyn ControlStore,

@@ -30,7 +30,8 @@ use super::log::Address;
 use super::notes::Notes;
 
 const READS_MAX: usize = 20;
-/// The bytes of a call's arguments and of its result that the history keeps, however many calls a turn has.
+/// The number of bytes of each call's arguments and result that the history always retains, however many calls a turn
+/// has.
 const CALL_BYTES_MIN: usize = 1000;
 const REMINDERS_MAX: usize = 32;
 
@@ -40,7 +41,7 @@ pub(super) fn is_passing(problem: &UserError) -> bool {
         || [&codes::TENANT_LIMIT, &codes::FENCED, &codes::OWNER_CHANGED].contains(&problem.code)
 }
 
-/// Returns the end of a turn that has no job to read.
+/// Returns the event that ends a turn without a readable job.
 pub(super) fn failure(turn: &Turn, detail: String) -> ConversationEvent {
     let status = if turn.stop.is_some() {
         JobStatus::Cancelled
@@ -64,7 +65,8 @@ const fn ended(turn: &Turn, end: TurnEnd) -> ConversationEvent {
 }
 
 impl ConversationService {
-    /// Returns the entry for a job that has ended. Its calls are applied first, so a crash repeats them and loses none.
+    /// Returns the log entry for a job that has ended. Its deferred calls are applied first, so that a crash repeats
+    /// them instead of losing them.
     pub(super) async fn conclude(
         &self,
         address: &Address,
@@ -110,7 +112,8 @@ impl ConversationService {
             }
             end.calls.push(call);
         }
-        // An eighth of the context, at four bytes for a token: half of what makes a summary due.
+        // Limit the calls to an eighth of the context, at four bytes per token. That is half the threshold for a
+        // summary.
         shorten(
             &mut end.calls,
             feedback
@@ -205,7 +208,7 @@ impl ConversationService {
                         format!("`{to}` is not in `peers`"),
                     ));
                 }
-                // A task that was tried twice sends its message once.
+                // Derive the ID from the content, so that a retried task sends its message only once.
                 let id = Digest::of(format!("{}/{}/{text}", address.id, turn.seq).as_bytes());
                 let message = NewMessage {
                     text,
@@ -224,7 +227,7 @@ impl ConversationService {
     }
 }
 
-/// Adds the reasons not to take a reply at its word.
+/// Adds warnings about anything that makes the reply less reliable.
 fn add_warnings(end: &mut TurnEnd, job: &JobRow, context: &TurnContext) {
     let mut warnings = job.warnings.clone();
     warnings.extend(
@@ -240,7 +243,7 @@ fn add_warnings(end: &mut TurnEnd, job: &JobRow, context: &TurnContext) {
     }
     if end.calls.iter().any(|call| call.state == CallState::Drafted) {
         warnings.push("the turn was a draft, so its writes were not sent".to_owned());
-        // An end user sees only the text. JSON is read by a program, and must stay valid.
+        // An end user sees only the text. JSON is left unchanged, because a program will parse it.
         if serde_json::from_str::<serde::de::IgnoredAny>(&end.text).is_err() {
             end.text += "\n\n[This is a draft: no action was carried out.]";
         }
@@ -248,7 +251,7 @@ fn add_warnings(end: &mut TurnEnd, job: &JobRow, context: &TurnContext) {
     end.detail = warnings.join("; ");
 }
 
-/// Cuts the longest arguments and results until all fit in this many bytes, and says so in each.
+/// Truncates the longest arguments and results to fit them all in `bytes_max`, and marks each truncation.
 fn shorten(calls: &mut [TurnCall], bytes_max: usize) {
     let sizes = calls
         .iter()
@@ -263,7 +266,8 @@ fn shorten(calls: &mut [TurnCall], bytes_max: usize) {
     }
 }
 
-/// For a response of the agent that writes the reply, returns its steering messages and whether it is part of the preface.
+/// If `step` is a response of the agent that writes the reply, returns its steering messages and whether it is part of
+/// the preface.
 fn response_of(step: &StepRow) -> Option<(&[u64], bool)> {
     match step.details.as_ref()?.turn.as_ref()? {
         TurnStep::Responded { steered, is_preface } => Some((steered, *is_preface)),
@@ -271,7 +275,7 @@ fn response_of(step: &StepRow) -> Option<(&[u64], bool)> {
     }
 }
 
-/// Returns the text that readers were shown beside tool calls, and that was not withdrawn.
+/// Returns the preface: the text that was shown to readers alongside tool calls and was not withdrawn.
 pub(super) async fn preface_of(
     jobs: &dyn JobReads,
     job_id: JobId,
@@ -299,7 +303,7 @@ pub(super) async fn preface_of(
     Ok(preface)
 }
 
-/// Returns the number of the step at which a task has last started over, as it does with a larger model or after a stall.
+/// Returns the number of the step at which a task last restarted, as it does after an escalation or a stall.
 async fn first_own_step(jobs: &dyn JobReads, job_id: JobId, task_id: TaskId) -> Result<usize, UserError> {
     let mut job = JobState::new(job_id);
     let mut seq = 0;
@@ -315,7 +319,7 @@ async fn first_own_step(jobs: &dyn JobReads, job_id: JobId, task_id: TaskId) -> 
     }
 }
 
-/// Returns a job's ledger, its calls of the conversation's tools and its latest reads, by time.
+/// Returns a job's effect ledger entries, its calls of conversation tools and its latest reads, ordered by time.
 async fn calls_of(
     jobs: &dyn JobReads,
     job: &JobRow,
@@ -358,7 +362,7 @@ async fn calls_of(
             "a tool's result",
             jobs.body(job.job_id, step.answer).await?.bytes(),
         )?;
-        // An approver may have edited them.
+        // Prefer the ledger's arguments, which an approver may have edited.
         let arguments = entry
             .map_or(asked.args, |entry| ledger.remove(entry).arguments)
             .to_string();

@@ -1,4 +1,4 @@
-//! Adds the messages of people and agents to mailboxes.
+//! Appends messages from people and agents to conversations.
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ impl ConversationService {
         Ok(entry)
     }
 
-    /// Opens or creates a conversation, and checks its new settings.
+    /// Opens or creates a conversation, and validates any new settings.
     async fn open_for(
         &self,
         key: &str,
@@ -142,7 +142,8 @@ impl ConversationService {
         self.jobs.control(caller).forecast(turn).await.map(drop)
     }
 
-    /// Returns the entry of a message with the same ID. Before the first try to append one, a row notes where to start searching.
+    /// Returns the existing entry of a message with the same ID, if any. The first attempt to append a message stores
+    /// the position from which retries search.
     async fn earlier(
         &self,
         log: &Log<'_>,
@@ -179,7 +180,8 @@ impl ConversationService {
     }
 }
 
-/// Makes settings those of the caller's tenant.
+/// Sets the tenant in `settings` to the caller's. Fails if a caller with access to all tenants names a different one in
+/// the job.
 pub(super) fn settle_tenant(settings: &mut ConversationSettings, caller: &Caller) -> Result<(), UserError> {
     if caller.tenant.is_none() && settings.job.tenant != caller.acting_tenant() {
         return Err(UserError::new(

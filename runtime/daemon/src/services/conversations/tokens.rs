@@ -1,4 +1,5 @@
-//! The short-lived tokens of end users. Only a token's hash is stored, after its expiry, so that expired rows come first.
+//! Short-lived chat tokens for end users. Only a token's hash is stored, prefixed with its expiry time so that expired
+//! rows sort first.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -55,7 +56,7 @@ impl ConversationService {
         }
         let control = &*self.logs.control;
         let now = self.logs.clock.now().0;
-        // Each new token removes more than one expired token.
+        // Each new token removes up to four expired ones, so they cannot accumulate.
         for row in control.list(SPACE, String::new(), 4).await? {
             if row.name < row_name(now, "") {
                 control.remove(SPACE, row.name, row.version).await?;

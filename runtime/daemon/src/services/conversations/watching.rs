@@ -1,4 +1,4 @@
-//! A conversation's stream: its entries from a cursor, and between them the text of the current turn.
+//! The update stream of a conversation: its entries from a cursor, interleaved with the live text of the current turn.
 
 use std::sync::Arc;
 use std::task::{Poll, ready};
@@ -19,11 +19,11 @@ use super::log::Address;
 use super::outcome::preface_of;
 use super::{ConversationService, TICK};
 
-/// The least time between two pieces of text.
+/// Minimum interval between two text updates.
 const PACE: Duration = Duration::from_millis(25);
 
 impl ConversationService {
-    /// Returns the next entries, after at most this wait.
+    /// Returns the next entries, waiting up to `wait` for some to arrive.
     pub(super) async fn next_entries(
         &self,
         address: &Address,
@@ -109,7 +109,8 @@ impl ConversationService {
         pages.try_flatten().boxed()
     }
 
-    /// Returns the changes to a job's text, of which the first replaces all. A job that is not new may have text only in its journal.
+    /// Streams the changes to a job's text. The first change replaces the whole text. Set `is_old` for a job that has
+    /// already run, whose text may exist only in its journal.
     fn text(self: Arc<Self>, job_id: JobId, is_old: bool) -> BoxStream<'static, TextChange> {
         stream::unfold(
             (self, None::<String>, None),

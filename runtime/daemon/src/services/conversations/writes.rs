@@ -15,7 +15,7 @@ use super::{ConversationService, TICK};
 use crate::boot::mcp::client::OpenControl;
 use crate::services::rows;
 
-/// Most conversations have no such row, and a page reads beyond the last one.
+/// Small, because most conversations have no such rows and a page reads past the last one.
 const PAGE_ROWS: usize = 4;
 
 fn prefix(address: &Address) -> String {
@@ -23,7 +23,7 @@ fn prefix(address: &Address) -> String {
 }
 
 impl ConversationService {
-    /// Stores the shared writes of a turn that has ended. Repeating it changes nothing, unless an interrupt has arrived meanwhile.
+    /// Stores the shared writes of a turn that has ended. Idempotent, unless an interrupt has arrived in the meantime.
     pub(super) async fn store_writes(
         &self,
         address: &Address,
@@ -43,7 +43,7 @@ impl ConversationService {
     }
 }
 
-/// Returns the function by which a node's leads read them.
+/// Returns the function that a node's leads use to load the shared writes.
 pub(crate) fn source(open: OpenControl, clock: Arc<dyn Clock>) -> TurnWritesSource {
     Arc::new(move |tenant, key| {
         let logs = open().map(|control| Logs::new(control, Arc::clone(&clock)));
@@ -51,7 +51,7 @@ pub(crate) fn source(open: OpenControl, clock: Arc<dyn Clock>) -> TurnWritesSour
             let logs = logs.map_err(|detail| StoreError::Invalid { detail })?;
             loop {
                 match load(&logs, &tenant, &key).await {
-                    // A job waits through an outage of the database.
+                    // Jobs retry until a database outage ends.
                     Err(StoreError::Unavailable { .. }) => tokio::time::sleep(TICK).await,
                     turns => return Ok(turns?),
                 }

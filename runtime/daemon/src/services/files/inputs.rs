@@ -1,7 +1,8 @@
-//! The inputs of journaled jobs, and their paths on this node.
+//! Resolves the inputs of journaled jobs to paths on this node.
 //!
-//! A cluster journals names, which every node resolves for itself: `FOLDER/PATH`, `upload/DIGEST/PATH`, or `upload@TENANT/DIGEST/PATH` for
-//! the upload of a tenant other than the job's. An absolute path is an owner's, or was journaled by a single daemon.
+//! A cluster journals symbolic names, which every node resolves locally: `FOLDER/PATH`, `upload/DIGEST/PATH`, or
+//! `upload@TENANT/DIGEST/PATH` for an upload of a tenant other than the job's. An absolute path was submitted by the
+//! owner or journaled by a single daemon.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -21,19 +22,19 @@ use super::{CACHE, Files};
 use crate::config::{LiveConfig, ServeConfig};
 use crate::{boot, own_output};
 
-/// The meaning of an input's path.
+/// The location that an input path refers to.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Input<'a> {
-    /// A path below an upload.
+    /// A path inside an upload.
     Upload(FileKey, &'a Path),
-    /// A path below the entry of `serve.folders` with this name.
+    /// A path inside the named entry of `serve.folders`.
     Folder(&'a str, &'a Path),
     /// Any other path.
     Local,
 }
 
 impl<'a> Input<'a> {
-    /// Interprets an input of a tenant's job.
+    /// Parses an input path of a job of `tenant`.
     pub(crate) fn of(path: &'a Path, tenant: &TenantId) -> Self {
         if path.is_absolute() {
             let own = stored_uploads(path).filter(|(key, _)| key.tenant == *tenant);
@@ -58,7 +59,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Returns the name under which a cluster journals an upload in a tenant's job.
+/// Returns the name that a cluster journals for an upload in a job of `tenant`.
 pub(crate) fn name_of(key: &FileKey, tenant: &TenantId) -> String {
     if key.tenant == *tenant {
         format!("{}/{}", UploadFolder::NAME, key.digest)
@@ -98,7 +99,7 @@ fn uploads_in(path: &Path, tenant: &TenantId) -> impl Iterator<Item = FileKey> {
     stored_uploads(path).map(|(key, _)| key).chain(named)
 }
 
-/// Returns the ancestors of a path that end like an upload in any data directory, each with the rest of the path.
+/// Returns each ancestor of `path` that looks like an upload in some data directory, with the rest of the path.
 fn stored_uploads(path: &Path) -> impl Iterator<Item = (FileKey, &Path)> {
     path.ancestors().filter_map(|folder| {
         let key = FileKey {
@@ -110,8 +111,8 @@ fn stored_uploads(path: &Path) -> impl Iterator<Item = (FileKey, &Path)> {
     })
 }
 
-/// Resolves the links of a path below a directory. Returns the whole path and its part below the directory, or `None` if it does not
-/// exist, is hidden, or leads elsewhere.
+/// Canonicalizes the path `below` inside `root`. Returns the full path and the part relative to `root`, or `None` if it
+/// does not exist, is hidden, or escapes `root`.
 pub(crate) fn inside(root: &Path, below: &Path) -> Option<(PathBuf, PathBuf)> {
     let root = root.canonicalize().ok()?;
     let full = below.iter().fold(root.clone(), |full, part| full.join(part));
@@ -122,14 +123,15 @@ pub(crate) fn inside(root: &Path, below: &Path) -> Option<(PathBuf, PathBuf)> {
 }
 
 impl Files {
-    /// Returns the function with which a node of a cluster opens inputs. With a patient handle, it waits for the end of an outage.
+    /// Returns the function that a cluster node uses to open inputs. With a patient handle, it waits until an outage
+    /// ends.
     pub(crate) fn open_sources(&self, serve: LiveConfig, database: &Database) -> Option<OpenSources> {
         let files = self.clone();
         let store = self.shared.as_ref()?.on(database.clone());
         Some(Arc::new(move |spec| files.open_named(spec, &store, &serve.now())))
     }
 
-    /// Opens inputs by their names. Blocks on the disk and the store.
+    /// Opens inputs by their symbolic names. Blocks on disk and store I/O.
     fn open_named(
         &self,
         spec: &JobSpec,

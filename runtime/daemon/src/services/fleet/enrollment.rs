@@ -1,4 +1,4 @@
-//! How a data directory enters a cluster's fleet: as a node that starts, or by a migration.
+//! Enrolls a data directory in a cluster's fleet, at node startup or during a migration.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use anthill_postgres::facts::PgFacts;
 use crate::boot;
 use crate::config::Config;
 
-/// Gives a starting node its number and certificate. Its knowledge needs the archive before it writes anything.
+/// Assigns a starting node its number and certificate. The knowledge actor needs the returned archive before it writes
+/// anything.
 pub(crate) async fn enroll(
     config: &Config,
     knowledge: &dyn KnowledgeStore,
@@ -33,8 +34,8 @@ pub(crate) async fn enroll(
     Ok((enrollment, Archive::new(facts, Arc::new(credentials))))
 }
 
-/// Copies the fleet and the facts of a data directory into a database, and returns the number of facts. It can be repeated, and does
-/// not change the directory.
+/// Copies the fleet and the facts of a data directory into a database, and returns the number of facts. It is
+/// idempotent and does not modify the directory.
 pub async fn import(
     config: &Config,
     database: &Database,

@@ -1,5 +1,5 @@
-//! Who may join the fleet, and who has to leave it: the same for a command on the node with the authority and for a caller of its
-//! daemon. Both change the folder of the fleet, where the daemon notices it.
+//! Admits nodes to a fleet and revokes them, both for a command on the node with the certificate authority and for a
+//! caller of its daemon. Either way the change is written to the fleet folder, where the daemon picks it up.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use tokio::task::spawn_blocking;
 use super::{no_fleet, number};
 use crate::words;
 
-/// Most characters of a wrong name that an answer repeats.
+/// Maximum number of characters of an unknown name that an error quotes.
 const SHOWN_CHARS: usize = 80;
 
-/// The members of a fleet, as one caller changes them.
+/// Manages a fleet's membership on behalf of one caller.
 pub struct Members<'a> {
     credentials: Credentials,
     caller: &'a Caller,
@@ -28,7 +28,8 @@ pub struct Members<'a> {
 }
 
 impl<'a> Members<'a> {
-    /// Opens the folder of a fleet. Callers of one tenant are refused: a node holds the knowledge of others as well.
+    /// Opens the fleet folder. Rejects a caller that is limited to one tenant, because a node also holds other tenants'
+    /// knowledge.
     pub async fn open(folder: PathBuf, caller: &'a Caller, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
         check_all_tenants(caller)?;
         let its_clock = Arc::clone(&clock);
@@ -40,7 +41,7 @@ impl<'a> Members<'a> {
         })
     }
 
-    /// Makes a token, once it is on record who asks for it.
+    /// Records the request in the audit log, then creates a join token.
     pub async fn create_token(
         self,
         request: JoinTokenRequest,
@@ -67,7 +68,7 @@ impl<'a> Members<'a> {
         Ok(JoinToken { token, expires_at })
     }
 
-    /// Revokes a node, once it is on record who asks for that.
+    /// Records the request in the audit log, then revokes a node.
     pub async fn revoke(self, wanted: &str, trail: &dyn ControlStore) -> Result<RevokedNode, UserError> {
         let (number, name) = find(&self.credentials.nodes(), wanted)?;
         let node = format!("{number:016x}");
@@ -94,7 +95,7 @@ impl<'a> Members<'a> {
     }
 }
 
-/// Rejects a caller of one tenant.
+/// Rejects a caller that is limited to one tenant.
 pub(super) fn check_all_tenants(caller: &Caller) -> Result<(), UserError> {
     if caller.tenant.is_none() {
         return Ok(());
@@ -113,12 +114,12 @@ async fn on_disk<T: Send + 'static>(
     worked.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
 }
 
-/// Number and name of the node that has this name, or else a number that begins so. One that was revoked is meant where no other
-/// one fits: its name may belong to another node by now.
+/// Finds a node by name, or else by a prefix of its number, and returns its number and name. A revoked node ranks below
+/// other matches of the same kind, because its name may have been reused.
 pub fn find(nodes: &[FleetNode], wanted: &str) -> Result<(u64, String), UserError> {
     let rank = |one: &FleetNode| {
         let is_named = one.name == wanted;
-        // Every number begins with nothing, which is what an unset variable of a script gives.
+        // An empty prefix, as from an unset variable in a script, would match every node.
         let is_meant = is_named || (!wanted.is_empty() && one.node.starts_with(wanted));
         is_meant.then(|| (!is_named, one.state == LinkState::Revoked))
     };

@@ -28,30 +28,30 @@ use crate::services::cluster::Cluster;
 use crate::services::settings::differing;
 use crate::services::trail::Asked;
 
-/// The topic of the job service that hands a node's jobs over.
+/// The job service's command topic for handing over a node's jobs.
 const DRAIN: &str = "drain";
 
-/// How often snapshots are checked, and the certificate after a failure.
+/// The interval between checks of snapshots, and of the certificate after a failure.
 const UPKEEP_EVERY: Duration = Duration::from_mins(1);
 
-/// Rounds of upkeep between two checks of the certificate.
+/// The number of maintenance rounds between regular checks of the certificate.
 const RENEWAL_ROUNDS: u64 = 60;
 
-/// The wait before failed background work is retried.
+/// The delay before failed background work is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The notice that follows a revocation.
+/// The notice shown after a revocation.
 const FULL_TRUST: &str = "database credentials are full trust: whoever has them can join again and read the authority's key. If the \
                           node is not trusted, change the database password, end its sessions, and then run `anthill node ca rotate`";
 
-/// A node's part in the fleet of its cluster. Clones are the same.
+/// A handle to a node's membership in its cluster's fleet.
 #[derive(Clone)]
 pub(crate) struct ClusterFleet {
     pub(super) cluster: Cluster,
     enrollment: Enrollment,
     control: Arc<dyn ControlStore>,
     standing: watch::Sender<Standing>,
-    /// Held during a refresh, so that an older roster never replaces a newer one in the folder.
+    /// Locked during a refresh, so that an older roster never overwrites a newer one in the folder.
     refreshing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -64,7 +64,7 @@ enum Standing {
 }
 
 impl ClusterFleet {
-    /// Keeps the node's folder up to date with the roster from now on.
+    /// Creates the handle and subscribes to roster changes, which are written to the node's folder.
     pub(crate) fn new(cluster: Cluster, enrollment: Enrollment, control: Arc<dyn ControlStore>) -> Self {
         let fleet = Self {
             cluster,
@@ -81,7 +81,8 @@ impl ClusterFleet {
         fleet
     }
 
-    /// Fails only for an outage: a folder that cannot be written must not hold back other control changes.
+    /// Updates the folder from the roster. Fails only during an outage, because an unwritable folder must not block
+    /// other control changes.
     async fn refresh(&self) -> Result<(), UserError> {
         let _turn = self.refreshing.lock().await;
         let standing = match self.enrollment.refresh(&*self.control).await {
@@ -97,7 +98,7 @@ impl ClusterFleet {
         Ok(())
     }
 
-    /// Returns the reason why the node is outside its fleet, if the roster is that reason.
+    /// Returns the reason why the node is excluded from its fleet, if the roster is the cause.
     pub(super) fn exclusion(&self) -> Option<&'static str> {
         match *self.standing.borrow() {
             Standing::Enrolled => None,
@@ -128,12 +129,12 @@ impl ClusterFleet {
         }
     }
 
-    /// Runs the background work until it is dropped.
+    /// Runs the background work until the future is dropped.
     pub(super) async fn run(&self, knowledge: &KnowledgeHandle) {
         tokio::join!(self.catch_up(knowledge), self.keep_up(knowledge), self.retire());
     }
 
-    /// Reads the facts that gossip may not bring: the last ones of a node that has departed, and announced ones.
+    /// Reads the archived facts that gossip may not deliver: the last facts of a departed node, and announced facts.
     async fn catch_up(&self, knowledge: &KnowledgeHandle) {
         let mut polls = self.cluster.polls();
         let mut seen = None;
@@ -152,7 +153,7 @@ impl ClusterFleet {
         }
     }
 
-    /// Renews the certificate, and releases the snapshots of jobs that this node no longer owns.
+    /// Periodically renews the certificate, and releases the snapshots of jobs that this node no longer owns.
     async fn keep_up(&self, knowledge: &KnowledgeHandle) {
         let mut rounds = every(UPKEEP_EVERY);
         rounds.tick().await;
@@ -169,10 +170,10 @@ impl ClusterFleet {
         }
     }
 
-    /// Hands the node's jobs over once it is revoked.
+    /// Waits until the node is revoked, then hands over its jobs.
     async fn retire(&self) {
         let is_revoked = |standing: &Standing| *standing == Standing::Revoked;
-        // The sender lives in `self`.
+        // Cannot fail, because `self` owns the sender.
         let _ = self.standing.subscribe().wait_for(is_revoked).await;
         warn!("this node was revoked; it hands its jobs over and accepts no more");
         while let Err(error) = self
@@ -185,12 +186,12 @@ impl ClusterFleet {
         }
     }
 
-    /// Adds the live nodes to the rows of the links, and removes the nodes that have left without being revoked.
+    /// Adds the cluster's live nodes to `rows`, and removes the nodes that have left without being revoked.
     pub(super) fn describe(&self, rows: &mut Vec<FleetNode>) {
         let cards = self.cluster.cards();
         let polled = Arc::clone(&self.cluster.polls().borrow());
         let leader = polled.nodes.first().map(|node| node.node_id);
-        // By rank, so a restarted node replaces its earlier membership, which has not expired yet.
+        // Iterate by rank, so that a restarted node replaces its earlier membership, which has not expired yet.
         for heartbeat in &polled.nodes {
             let Some(card) = cards
                 .get(&heartbeat.node_id)
@@ -224,7 +225,8 @@ impl ClusterFleet {
         rows.sort_by(|one, other| (&one.name, &one.node).cmp(&(&other.name, &other.node)));
     }
 
-    /// Revokes a node, and returns when all nodes know it. A name selects a listed node before one of the `former` ones.
+    /// Revokes a node, and returns once all nodes have applied the revocation. The name is looked up in `listed` first,
+    /// then in `former`.
     pub(super) async fn revoke(
         &self,
         caller: &Caller,
@@ -248,7 +250,7 @@ impl ClusterFleet {
         Ok(RevokedNode { node, name, notice })
     }
 
-    /// Replaces the authority, and returns when all nodes have new certificates.
+    /// Replaces the certificate authority, and returns once all nodes have new certificates.
     pub(super) async fn rotate(&self, caller: &Caller) -> Result<RotatedAuthority, UserError> {
         let entry = self.entry(
             caller,
@@ -261,7 +263,7 @@ impl ClusterFleet {
         Ok(RotatedAuthority { fingerprint })
     }
 
-    /// Has one of the listed nodes, or else this one, hand its jobs over.
+    /// Makes the `wanted` node, or by default this one, hand over its jobs.
     pub(super) async fn drain(
         &self,
         caller: &Caller,
@@ -302,7 +304,8 @@ impl ClusterFleet {
     }
 }
 
-/// A job that ends on another node never releases its snapshot here, and the undo log would grow for it.
+/// Releases the snapshots of jobs that this node does not own. A job that ends on another node never releases its
+/// snapshot here, so the undo log would grow without limit.
 async fn release_snapshots(cluster: &Cluster, knowledge: &KnowledgeHandle) -> Result<(), UserError> {
     let readers = knowledge.readers().await?;
     if readers.is_empty() {
@@ -317,7 +320,7 @@ async fn release_snapshots(cluster: &Cluster, knowledge: &KnowledgeHandle) -> Re
     Ok(())
 }
 
-/// Returns the row of a node that is so new that this one has not read its certificate.
+/// Returns the row of a node that joined so recently that this one has not read its certificate.
 fn unlinked(card: &NodeCard) -> FleetNode {
     FleetNode {
         node: format!("{:016x}", card.fleet_number),

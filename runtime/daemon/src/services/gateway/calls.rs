@@ -1,5 +1,5 @@
-//! Calls of the model endpoint that belong to no task. Each is a job of one step, so it has what every job has: the tenant's
-//! budgets, models and holds, and a journal. It takes neither a job slot nor an agent's turn.
+//! Calls to the model endpoint that belong to no task. Each runs as a one-step job, so it has a journal and is subject
+//! to the tenant's budgets, model list and holds. It takes neither a job slot nor an agent slot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,19 +32,19 @@ use crate::services::call_spec::{CALL_SPEC, USER_ALIAS, stored_user};
 use crate::services::gc::links::Link;
 use crate::words;
 
-/// The topic under which a call goes to the node that runs its job.
+/// The command topic for forwarding a call to the node that runs its job.
 pub(super) const CALL: &str = "model call";
 
-/// The time after which a job without a node is watched again.
+/// The delay before watching a job again that has no node.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// The number of calls that may fail under one idempotency key.
+/// Maximum number of failed calls under one idempotency key.
 const ATTEMPTS_OF_KEY_MAX: u32 = 20;
 
-/// Characters of the prompt that become the job's goal.
+/// Maximum number of prompt characters used as the job's goal.
 const GOAL_CHARS_MAX: usize = 200;
 
-/// Returns the provider whose own protocol a request has.
+/// Returns the provider whose native protocol the request uses.
 const fn vendor_of(request: &RawRequest) -> &'static str {
     match request.api {
         ModelApi::Messages | ModelApi::TokenCount => "anthropic",
@@ -52,7 +52,7 @@ const fn vendor_of(request: &RawRequest) -> &'static str {
     }
 }
 
-/// Returns the names that a request gives its end user.
+/// Returns the end user names in a request, in their stored form.
 fn end_users_of(request: &RawRequest) -> Vec<String> {
     anthill_endpoint::end_users(request)
         .iter()
@@ -61,7 +61,8 @@ fn end_users_of(request: &RawRequest) -> Vec<String> {
 }
 
 impl Shared {
-    /// Submits the job of a call. With a key, that is the job of an earlier request unless that one has failed.
+    /// Submits the job for a call. With an idempotency key, returns the job of an earlier request, unless that job
+    /// failed or was cancelled.
     pub(super) async fn submit_call(&self, caller: &Caller, call: &PlainCall) -> Result<JobId, UserError> {
         let prompt = words::shortened(&call.prompt, GOAL_CHARS_MAX).replace(char::is_control, " ");
         let prompt = if prompt.trim().is_empty() {
@@ -71,7 +72,7 @@ impl Shared {
         };
         let limit = call.question.answer_tokens_max.unwrap_or(0);
         let mut spec = JobSpec {
-            // A key binds the job's fields, so they have to tell one request from another.
+            // An idempotency key is checked against the job's fields, so they must distinguish different requests.
             goal: call
                 .key
                 .as_ref()
@@ -111,7 +112,8 @@ impl Shared {
         Err(UserError::new(&codes::REQUEST_INVALID, message))
     }
 
-    /// Links a call's receipt to its job. If that fails, an erasure still finds the receipt by its end user or in the reply.
+    /// Links a call's receipt to its job. If that fails, an erasure can still find the receipt by its end user or in
+    /// the reply.
     pub(super) async fn link_receipt(&self, caller: &Caller, call: &PlainCall, job_id: JobId) {
         let delivery = call
             .question
@@ -144,7 +146,7 @@ impl Shared {
         models
     }
 
-    /// Returns the model that a task's request names, or why the task cannot use it.
+    /// Returns the model that a task's request names, or the reason why the task cannot use it.
     pub(super) fn own_model(&self, caller: &Caller, request: &RawRequest) -> Result<ModelName, String> {
         let name = &request.delivery.model;
         let addressed = self.addressed(request);
@@ -155,7 +157,7 @@ impl Shared {
             .filter(|provider| name.split_once('/').is_none_or(|(prefix, _)| prefix != provider))
             .map_or_else(|| name.clone(), |provider| format!("{provider}/{name}"));
         let model = self.model_named(caller, &name, Some(vendor_of(request)));
-        // The daemon may know a local server by another address, as from outside a container.
+        // The daemon may know a local server by a different address, for example from outside a container.
         let address = &request.delivery.addressee;
         let stays_local = |model: &ModelName| {
             is_local(address)
@@ -182,7 +184,8 @@ impl Shared {
         Ok(model)
     }
 
-    /// Returns the provider that an agent has chosen, if the daemon can use it. A protocol's vendor is its clients' default, and no choice.
+    /// Returns the provider that an agent selected by address, if the daemon can use it. The protocol's own vendor is
+    /// the client's default, so it does not count as a selection.
     fn addressed(&self, request: &RawRequest) -> Result<Option<String>, String> {
         let models = &self.parts.models;
         let address = request.delivery.addressee.as_str();
@@ -216,7 +219,8 @@ impl Shared {
         Ok((is_usable && provider != vendor_of(request)).then(|| provider.to_owned()))
     }
 
-    /// Returns the model that a client means. Clients of `OpenAI` name no provider. Of several that fit, `preferred` is taken.
+    /// Resolves a model name, which `OpenAI` clients send without a provider. If several providers match, `preferred`
+    /// is chosen.
     fn model_named(
         &self,
         caller: &Caller,
@@ -282,7 +286,7 @@ impl Shared {
         })
     }
 
-    /// Starts the call of a job, or waits for the request that has the same key and came first.
+    /// Starts a job's call, or waits for the result of an earlier request with the same key.
     pub(super) fn make_call(
         self: Arc<Self>,
         caller: Caller,
@@ -310,7 +314,7 @@ impl Shared {
         })
     }
 
-    /// Makes a call that another node has submitted here, unless a request has claimed it.
+    /// Makes a call that another node has forwarded. Returns `None` if another request has already claimed it.
     pub(super) async fn make_forwarded_call(
         &self,
         job_id: JobId,
@@ -353,7 +357,7 @@ impl Shared {
                     _ => {}
                 }
             }
-            // Its node has died, and no other has taken it over yet.
+            // The job's node has died, and no other node has taken it over yet.
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     }

@@ -1,4 +1,4 @@
-//! The leases of one node: their tokens, their owners, and the answers to their numbered messages.
+//! The task leases of one node: their tokens, their owners, and the responses to their numbered messages.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,19 +13,20 @@ use anthill_contracts::job::protocol::Word;
 use anthill_contracts::ports::gateway::{MessageResponse, TaskMessage};
 use anthill_contracts::ports::identity::{Caller, caller_id};
 
-/// The number of answers that a lease keeps for retries.
+/// The number of responses that a lease caches for retries.
 const ANSWERS_MAX: usize = 128;
 
-/// How long a request waits for its answer, which is less than proxies allow an idle connection.
+/// Maximum time that a request waits for its response. It is shorter than the idle timeout of proxies.
 const ANSWER_WAIT: Duration = Duration::from_secs(20);
 
-/// The number of sweeps for which an ended lease still answers retries and says why it ended.
+/// The number of sweeps for which an ended lease still serves retries and reports why it ended.
 const SWEEPS_KEPT: u8 = 3;
 
-/// The same for a suspended task. Its worker may learn of that only from its next heartbeat.
+/// The number of sweeps for which the lease of a suspended task is retained. Its worker may only find out at its next
+/// heartbeat.
 const SWEEPS_KEPT_SUSPENDED: u8 = 60;
 
-/// The leases by their tokens.
+/// The node's leases, by token.
 pub(super) struct Leases {
     node_id: NodeId,
     all: Mutex<BTreeMap<String, Lease>>,
@@ -37,7 +38,7 @@ struct Lease {
     inbox: Arc<Inbox>,
     /// The latest messages by number, each with the digest of its content.
     messages: BTreeMap<u64, (Digest, Slot)>,
-    /// The highest number whose answer was dropped.
+    /// The highest message number whose response was evicted.
     forgotten: u64,
     sweeps_since_end: u8,
 }
@@ -56,7 +57,7 @@ fn invalid(message: &str) -> UserError {
 }
 
 impl Lease {
-    /// Queues a message unless its number is known, and returns the slot for its answer.
+    /// Queues a message unless its number was seen before, and returns the slot for its response.
     fn accept(&mut self, n: u64, message: Option<(Digest, &Word)>) -> Result<Slot, UserError> {
         let renewed = self.inbox.renew();
         if n > 0 {
@@ -75,7 +76,7 @@ impl Lease {
             Some((known, _)) if *known != digest => {
                 return Err(invalid(&format!("number {n} was used for another message")));
             }
-            // An order to run a step is void once the lease has ended.
+            // A cached instruction to run a step is invalid once the lease has ended.
             Some((_, slot)) if matches!(word, Word::Step(_)) => return renewed.map(|()| Arc::clone(slot)),
             Some((_, slot)) => return Ok(Arc::clone(slot)),
             None if n <= self.forgotten => {
@@ -103,7 +104,7 @@ impl Leases {
         }
     }
 
-    /// Gives a task to a caller, and returns its token.
+    /// Leases a task to `caller`, and returns the lease token.
     pub(super) fn grant(&self, caller: &Caller, role: &str, inbox: Arc<Inbox>) -> String {
         let token = format!("{}.{:032x}", self.node_id, crate::entropy::random());
         let lease = Lease {
@@ -137,13 +138,13 @@ impl Leases {
         })
     }
 
-    /// Whether the task of an ended lease is expected to continue, as it is when its node has stopped.
+    /// Whether the task of an ended lease is expected to continue, for example because its node has stopped.
     pub(super) fn is_suspended(&self, caller: &Caller, token: &str) -> bool {
         let is_suspended = self.with(caller, token, |lease| Ok(lease.inbox.is_suspended()));
         is_suspended.unwrap_or_else(|_| node_of(token).is_some_and(|node| node != self.node_id))
     }
 
-    /// Handles a message once, and waits a while for its answer.
+    /// Handles a message at most once, and waits a limited time for its response.
     pub(super) async fn send(
         &self,
         caller: &Caller,
@@ -171,7 +172,7 @@ impl Leases {
             .collect()
     }
 
-    /// Forgets the leases that ended some sweeps ago.
+    /// Removes the leases that ended several sweeps ago.
     pub(super) fn sweep(&self) {
         self.lock().retain(|_, lease| {
             lease.sweeps_since_end += u8::from(lease.inbox.is_closed());

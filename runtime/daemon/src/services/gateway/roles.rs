@@ -14,15 +14,16 @@ use serde_json::json;
 use super::Shared;
 use crate::bundles::archive::packed;
 
-/// The `version` of a declared bundle, which tells it from one that a person has written.
+/// The `version` of a declared bundle, which distinguishes it from a hand-written one.
 const DECLARED: &str = "declared by a worker";
 
-/// The start of its description, which goes on with the latest versions of its workers, oldest first.
+/// The prefix of a declared bundle's description. It is followed by the workers' latest versions, oldest first.
 const HISTORY: &str = "Runs in workers. Versions so far:";
 
 const VERSIONS_KEPT: usize = 10;
 
-/// Stores a role. A version that was declared before stays as it is, so an old worker that restarts rolls nothing back.
+/// Stores a declared role. Redeclaring an earlier version changes nothing, so an old worker that restarts does not
+/// cause a rollback.
 pub(super) async fn declare(
     bundles: &dyn BundleControl,
     role: RoleDeclaration,
@@ -59,7 +60,7 @@ pub(super) async fn declare(
     let history = versions[versions.len().saturating_sub(VERSIONS_KEPT)..].join(" ");
     let rows = bundles.list().await?;
     let row = bundles.push(archive(&role, &history)?).await?;
-    // A later version that is stored already has been rolled back.
+    // If a later version is already stored, it was rolled back and must not be promoted again.
     let is_new = later.is_none() || !rows.contains(&row);
     let row = match row
         .version
@@ -75,7 +76,7 @@ pub(super) async fn declare(
 
 impl WorkerDirectory for Shared {
     fn roles(&self, tenant: TenantId) -> Answer<'_, Vec<WorkerRole>> {
-        /// The longest time in which a worker that is connected may be between two polls.
+        /// Maximum gap between two polls of a connected worker.
         const BETWEEN_POLLS: Duration = Duration::from_millis(100);
         Box::pin(async move {
             let bundles = self.parts.bundles.in_use(&tenant).await?;
@@ -112,7 +113,7 @@ fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> 
         version: role.version.clone(),
         seconds_max: role.seconds_max.unwrap_or(WorkerRun::default().seconds_max),
     };
-    // JSON is YAML, and keeps the description text.
+    // JSON is valid YAML, and ensures that the description stays a string.
     let mut front = json!({
         "description": role.description.as_deref().unwrap_or("Runs in a worker."),
         "anthill": {
@@ -125,7 +126,7 @@ fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> 
     if role.card.is_none()
         && let Some(own) = front["anthill"].as_object_mut()
     {
-        // A role without a card keeps the address that it had.
+        // Omit the key, so that the content address of a role without a card does not change.
         own.remove("card");
     }
     let review = if role.check { "review = true\n" } else { "" };

@@ -1,6 +1,7 @@
-//! Polls and messages of workers, handled here or by the node that runs their job.
+//! Routes the polls and messages of workers to this node or to the node that runs their job.
 //!
-//! An idle poll costs the database nothing: a node whose tasks wait tells the others, and only then do their polls ask it.
+//! An idle poll costs the database nothing: a node with waiting tasks notifies the others, and only then do they
+//! forward polls to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -36,20 +37,20 @@ const WORKERS: &str = "workers";
 const HEARTBEAT: &str = "worker heartbeat";
 const ASK: &str = "worker ask";
 
-/// How long a poll waits for the descriptions of its tasks, which saves a request for each.
+/// The time that a poll waits for its tasks' descriptions. Including them saves one request per task.
 const BEGIN_WAIT: Duration = Duration::from_millis(50);
 
-/// How often a node of a cluster looks for waiting tasks, and how often it repeats what it has told the others.
+/// The intervals at which a cluster node checks for waiting tasks, and at which it repeats an unchanged advertisement.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const REPEAT_EVERY: Duration = Duration::from_secs(1);
 
-/// The longest wait for another node, except for the answer to a message.
+/// The timeout of requests to another node, except for forwarded messages.
 const PEER_WAIT: Duration = Duration::from_secs(3);
 
-/// The workers that other nodes want, and when each node said so.
+/// The demand for workers that each other node has advertised, and the time it did so.
 pub(super) type Hints = BTreeMap<NodeId, (BTreeSet<Demand>, Duration)>;
 
-/// Leases that end at once if their poll is dropped before it responds.
+/// Tasks taken by a poll that has not responded yet. If the poll is dropped, their leases end immediately.
 struct Undelivered(Vec<(String, JobId, Arc<Inbox>)>);
 
 impl Drop for Undelivered {
@@ -59,7 +60,7 @@ impl Drop for Undelivered {
 }
 
 impl Shared {
-    /// Waits for tasks of this node or of another.
+    /// Waits for tasks on this node or another, and leases them.
     pub(super) async fn lease(&self, caller: &Caller, request: &LeaseRequest) -> Result<Leased, UserError> {
         let tenant = caller.acting_tenant();
         let poll = self.parts.queues.poll(&tenant, request);
@@ -67,7 +68,7 @@ impl Shared {
         while !self.stopping.initialized() {
             let mut taken = Undelivered(poll.take());
             if !taken.0.is_empty() {
-                // The remaining tasks go to other polls meanwhile.
+                // Drop the poll now, so that the remaining tasks go to other polls in the meantime.
                 drop(poll);
                 return Ok(self.deliver(caller, &mut taken).await);
             }
@@ -85,7 +86,7 @@ impl Shared {
 
     async fn deliver(&self, caller: &Caller, leases: &mut Undelivered) -> Leased {
         let slots: Vec<_> = leases.0.iter().map(|(.., inbox)| inbox.begin()).collect();
-        // A description that is late is sent as the answer to message 0.
+        // A late description is sent as the response to message 0 instead.
         let _ = timeout(BEGIN_WAIT, join_all(slots.iter().map(|slot| slot.wait()))).await;
         let tasks = leases
             .0
@@ -109,7 +110,7 @@ impl Shared {
         }
     }
 
-    /// Asks the nodes that want such a worker, until one has tasks.
+    /// Tries the nodes that have advertised matching demand, until one returns tasks.
     async fn lease_elsewhere(&self, caller: &Caller, request: &LeaseRequest) -> Option<Leased> {
         let tenant = caller.acting_tenant();
         let fits = |demand: &Demand| {
@@ -133,7 +134,7 @@ impl Shared {
         }
     }
 
-    /// Returns the other node that holds a lease.
+    /// Returns the node that holds a lease, unless it is this node.
     fn holder(&self, token: &str) -> Option<NodeId> {
         let cluster = &self.parts.cluster;
         node_of(token).filter(|node| cluster.is_shared() && *node != cluster.node_id())
@@ -180,7 +181,8 @@ impl Shared {
         }
     }
 
-    /// Extends leases, and returns the tokens of those that have ended. A node that does not respond may still have its own.
+    /// Extends leases, and returns the tokens of the ones that have ended. The leases of an unresponsive node are not
+    /// reported, because they may still be valid.
     pub(super) async fn renew(&self, caller: &Caller, tokens: Vec<String>) -> LostLeases {
         let mut ended = LostLeases::default();
         let mut elsewhere = BTreeMap::<_, Vec<_>>::new();
@@ -195,7 +197,7 @@ impl Shared {
                 None => {}
             }
         }
-        // Tokens can name any number of nodes that do not exist.
+        // Limit the requests, because tokens can name any number of nonexistent nodes.
         let cards = self.parts.cluster.cards();
         let mut asked = Vec::new();
         for (count, (node, tokens)) in elsewhere.into_iter().enumerate() {
@@ -222,7 +224,7 @@ impl Shared {
         ended
     }
 
-    /// Handles what other nodes forward.
+    /// Registers the handlers for requests that other nodes forward.
     pub(super) fn serve_peers(self: &Arc<Self>) {
         self.serve(
             WANTED,
@@ -323,7 +325,7 @@ impl Shared {
         )
     }
 
-    /// Tells the other nodes of a cluster which workers this node's tasks wait for.
+    /// Periodically advertises to the cluster's other nodes which workers this node's tasks are waiting for.
     pub(super) async fn keep_advertising(&self) {
         let cluster = &self.parts.cluster;
         let mut told = BTreeSet::new();
@@ -340,7 +342,7 @@ impl Shared {
             let peers = cards
                 .keys()
                 .filter(|node| **node != cluster.node_id() && cluster.is_responsive(**node));
-            // A node that misses this is told again.
+            // Errors are ignored, because the advertisement is repeated.
             join_all(
                 peers.map(|node| timeout(PEER_WAIT, cluster.ask_directly::<_, ()>(*node, WANTED, &wanted))),
             )
@@ -351,7 +353,7 @@ impl Shared {
     }
 }
 
-/// Reports the departure of a node as the end of its leases.
+/// Converts the error for a departed node into the error for an ended lease.
 fn of_lease(error: UserError) -> UserError {
     if error.code == &codes::OWNER_CHANGED {
         lease_ended("its node has left the cluster")
@@ -360,7 +362,7 @@ fn of_lease(error: UserError) -> UserError {
     }
 }
 
-/// Adds up the groups of each tenant and role.
+/// Sums the groups that have the same tenant and role.
 fn merged(mut groups: Vec<WorkerGroup>) -> Vec<WorkerGroup> {
     groups.sort_by(|one, other| (&one.tenant, &one.role).cmp(&(&other.tenant, &other.role)));
     groups.dedup_by(|next, sum| {

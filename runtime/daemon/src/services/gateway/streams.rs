@@ -1,4 +1,5 @@
-//! The stream of a model call that another node makes. The reply repeats all its parts, so one that the link loses is only late.
+//! Streams a model call that another node makes. The final reply repeats all parts, so a part that the link loses is
+//! only delayed.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,7 +15,7 @@ use crate::services::cluster::{Cluster, FeedAddress};
 /// The outcome of a call, with the parts of its stream.
 pub(super) type Streamed<A> = (Result<A, UserError>, Vec<Relayed>);
 
-/// Has a node make a call, and passes its stream to `deltas`.
+/// Runs a call on another node, and passes its stream to `deltas`.
 pub(super) async fn ask<A: DeserializeOwned>(
     cluster: &Cluster,
     node: NodeId,
@@ -40,7 +41,7 @@ pub(super) async fn ask<A: DeserializeOwned>(
         reply = cluster.ask_directly(node, topic, &request) => reply,
         never = passing => never,
     };
-    // A new start marks a stream as broken, so that no recorded reply completes it.
+    // On failure, send a second `Begin` to mark the stream as broken, so that no recorded reply is used to complete it.
     let (outcome, parts) = reply.inspect_err(|_| deltas(ModelDelta::Relayed(Relayed::Begin(Vec::new()))))?;
     parts
         .into_iter()
@@ -49,7 +50,7 @@ pub(super) async fn ask<A: DeserializeOwned>(
     outcome
 }
 
-/// Makes a call for another node.
+/// Makes a call on behalf of another node, and writes its stream to `feed`.
 pub(super) async fn answer<A, F: Future<Output = Result<A, UserError>>>(
     cluster: &Cluster,
     feed: FeedAddress,

@@ -1,4 +1,4 @@
-//! Erasures that a node of a cluster has missed. It applies them before it is ready.
+//! Erasures that a cluster node missed while it was absent. It applies them before it becomes ready.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
@@ -13,7 +13,7 @@ use super::Collector;
 use super::lessons::NodeStep;
 use crate::services::rows;
 
-/// Older nodes expect a list of strings in each row of this space.
+/// The control space of missed erasures. Older nodes expect a list of strings in each of its rows.
 const SPACE: ControlSpace = ControlSpace::Teachers;
 
 /// The number of job IDs that fit in one row.
@@ -23,9 +23,9 @@ fn prefix(node: u64) -> String {
     format!("missed/{node:016x}/")
 }
 
-/// Whether a live node is this member of the fleet, and new enough to erase all of its copies.
+/// Whether `card` belongs to this fleet member and its version is new enough to erase all of its copies.
 fn erases_for(card: &NodeCard, node: u64, name: &str) -> bool {
-    // A node that has just started has not published its number.
+    // A node that has just started has not published its number yet.
     (card.fleet_number == node || card.fleet_number == 0 && card.name == name)
         && card
             .formats
@@ -34,8 +34,8 @@ fn erases_for(card: &NodeCard, node: u64, name: &str) -> bool {
 }
 
 impl Collector {
-    /// Returns the number and the name of each node that is neither live nor revoked. An older version counts as absent, because it keeps the
-    /// receipts of recalls.
+    /// Returns the number and name of each node that is neither live nor revoked. A node on an older version counts as
+    /// absent, because it does not erase the receipts of recalls.
     pub(super) async fn absent_nodes(&self) -> Result<Vec<(u64, String)>, UserError> {
         let cluster = &self.arguments.cluster;
         if !cluster.is_shared() {
@@ -47,9 +47,9 @@ impl Collector {
         Ok(nodes)
     }
 
-    /// Stores an erasure for each absent node.
+    /// Stores an erasure for each absent node to apply later.
     pub(super) async fn defer_for_absent(&self, teachers: &Teachers) -> Result<(), UserError> {
-        // An erased tenant may be in use again when the node returns.
+        // Limit a tenant's erasure to the present, because the tenant may be in use again when the node returns.
         let until = teachers.jobs.is_none().then(|| self.arguments.clock.now().0);
         let jobs: Vec<_> = teachers.jobs.iter().flatten().copied().collect();
         for (node, _) in self.absent_nodes().await? {
@@ -70,7 +70,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Clears this node of all that was erased in its absence.
+    /// Applies the erasures that this node missed.
     pub(crate) async fn apply_missed_erasures(&self) -> Result<(), UserError> {
         if !self.arguments.cluster.is_shared() {
             return Ok(());

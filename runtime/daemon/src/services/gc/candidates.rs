@@ -1,4 +1,4 @@
-//! Finds the jobs that a round may remove, without holding the others in memory.
+//! Finds the jobs that a round may remove, without loading the others into memory.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +13,20 @@ use anthill_store::Engine;
 use super::{Collector, CollectorArguments, PAGE_ROWS};
 use crate::config::ServeConfig;
 
-/// For each tenant that needs room: the bytes to free, and the sizes of its jobs.
+/// For each tenant that must free disk space: the bytes to free, and the sizes of its jobs.
 pub(super) type Surpluses = BTreeMap<TenantId, (u64, BTreeMap<JobId, u64>)>;
 
-/// A job as far as its age matters.
+/// A job that may be removed, with the fields that determine its retention.
 pub(super) struct Listed {
     pub(super) job_id: JobId,
     pub(super) seq: u64,
     pub(super) updated_at: Timestamp,
-    /// Whether it paused with a partial result.
+    /// Whether the job paused with a partial result.
     pub(super) is_partial: bool,
     pub(super) parent: Option<JobId>,
 }
 
-/// A walk over the jobs in some states.
+/// A paginated scan of the jobs with certain statuses.
 pub(super) struct JobPages(Vec<JobFilter>);
 
 impl JobPages {
@@ -61,13 +61,14 @@ impl JobPages {
 }
 
 impl Collector {
-    /// Adds the tenants that need room. After an error others may need some too, but no surplus is too large.
+    /// Adds the tenants that must free disk space. After an error the result may be incomplete, but no surplus is
+    /// overstated.
     pub(super) async fn find_surpluses(&self, surpluses: &mut Surpluses) -> Result<(), StoreError> {
         let CollectorArguments { store, disk, .. } = &self.arguments;
         if !disk.has_quotas() {
             return Ok(());
         }
-        // In a cluster, a list also waits for the frames of other nodes.
+        // In a cluster, listing jobs also waits for the frames of other nodes.
         store.jobs(JobFilter::default()).await?;
         let is_current = store.projects().await;
         for tenant in store.tenants().await? {
@@ -76,7 +77,8 @@ impl Collector {
             }
             let mut sizes = store.sizes(tenant.clone()).await?;
             if !is_current {
-                // Stale read models still count removed jobs. Each round would free those bytes again, from other jobs.
+                // Stale read models still count removed jobs, so each round would free those bytes again by removing
+                // other jobs.
                 let removed = store.without_journal(sizes.keys().copied().collect()).await?;
                 sizes.retain(|job_id, _| !removed.contains(job_id));
             }
@@ -88,8 +90,8 @@ impl Collector {
         })
     }
 
-    /// Returns the jobs that may be deleted, by tenant: ended ones, and partial ones if they have a retention period. A job that is
-    /// too young to expire is left out, unless its tenant needs room or its parent is gone.
+    /// Returns the jobs that may be deleted, by tenant: ended jobs, and partial ones if they have a retention period. A
+    /// job that is too young to expire is omitted, unless its tenant must free space or its parent is gone.
     pub(super) async fn ended(
         &self,
         serve: &ServeConfig,
@@ -97,7 +99,8 @@ impl Collector {
         now: Timestamp,
     ) -> Result<BTreeMap<TenantId, Vec<Listed>>, StoreError> {
         let store = &*self.arguments.store;
-        // An id begins with the time at which it was made, and no job has ended before. A child's id precedes all others.
+        // A job ID starts with its creation time, and a job cannot end before that. Child job IDs sort before all
+        // others.
         let cutoff = |own: Option<Millis>| {
             let keep = serve
                 .keep

@@ -1,6 +1,6 @@
 //! Erases a job, a conversation, an upload, an end user or a tenant.
 //!
-//! Whatever leads to other data is removed after that data, so an erasure that is interrupted can be repeated.
+//! A reference is removed only after the data that it refers to, so an interrupted erasure can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -25,20 +25,20 @@ use crate::services::conversations::erasure::StoredConversations;
 use crate::services::rows;
 use crate::services::trail::Asked;
 
-/// How often jobs are selected again because some of them had not ended.
+/// Maximum number of passes while waiting for jobs to end.
 const PASSES_MAX: usize = 20;
 
-/// The wait between two of these passes.
+/// The delay between passes.
 const PASS_WAIT: Duration = Duration::from_millis(250);
 
-/// The number of obstacles that an error lists.
+/// Maximum number of blockers listed in an error.
 const OBSTACLES_SHOWN: usize = 5;
 
 /// The length of a job's ID as text.
 const JOB_ID_BYTES: usize = 30;
 
 impl Collector {
-    /// Erases for a caller, whether or not that waits for the end.
+    /// Runs an erasure for a caller. It continues even if the caller stops waiting.
     pub(super) async fn erase_in_round(
         self: &Arc<Self>,
         caller: Caller,
@@ -64,12 +64,12 @@ impl Collector {
         }))
     }
 
-    /// Erases data, or only reports what that would remove.
+    /// Erases data, or only reports what would be removed if the request is not confirmed.
     pub async fn erase(&self, caller: &Caller, request: &ErasureRequest) -> Result<Erasure, UserError> {
         Ok(Box::pin(self.erase_with_report(caller, request)).await?.erasure)
     }
 
-    /// The same, with the data that it cannot reach.
+    /// Like [`Self::erase`], but also reports the data that the erasure cannot reach.
     pub async fn erase_with_report(
         &self,
         caller: &Caller,
@@ -164,7 +164,7 @@ impl Collector {
         Ok(obstacles)
     }
 
-    /// Cancels the open jobs, and returns the selection once all have ended. A cancel can put a write in doubt.
+    /// Cancels the open jobs, and returns the selection once all have ended. Cancelling can leave a write in doubt.
     async fn stop_jobs(
         &self,
         caller: &Caller,
@@ -186,7 +186,7 @@ impl Collector {
             }
             for job_id in &open {
                 match self.arguments.jobs.control(caller).cancel(*job_id).await {
-                    // A parent cancels its children.
+                    // Errors for child jobs are ignored, because the parent cancels them.
                     Err(problem) if problem.code != &codes::JOB_ENDED && !job_id.is_child() => {
                         return Err(problem);
                     }
@@ -210,13 +210,14 @@ impl Collector {
         let arguments = &self.arguments;
         let ids: BTreeSet<JobId> = selection.jobs.keys().copied().collect();
         self.defer_for_absent(&selection.teachers).await?;
-        // They cannot be found once the lessons are gone.
+        // Remove the jobs that were only shown the lessons first, because they cannot be found once the lessons are
+        // gone.
         for (job_id, job) in selection
             .jobs
             .iter()
             .filter(|(job_id, _)| !is_teacher(&selection.teachers, **job_id))
         {
-            // Their own lessons stay, and a later erasure of their end user must find those.
+            // Their own lessons remain, and a later erasure of their end user must be able to find them.
             self.remember_teacher(*job_id, &self.origins(*job_id).await?)
                 .await?;
             self.remove_job(*job_id, job).await?;
@@ -231,7 +232,7 @@ impl Collector {
         for file in selection.files {
             arguments.uploads.remove_now(file.key).await?;
         }
-        // Copies are newer than their originals.
+        // Remove the newest first, so that copies are removed before their originals.
         for (job_id, job) in selection
             .jobs
             .iter()
@@ -240,14 +241,14 @@ impl Collector {
         {
             self.remove_job(*job_id, job).await?;
         }
-        // A run may have reported its lessons just after its job ended.
+        // Erase again, because a run may have reported its lessons just after its job ended.
         self.erase_lessons(&selection.teachers).await?;
         for link in &selection.links {
             link.remove(&*arguments.control).await?;
         }
         arguments.store.sweep().await?;
         self.use_room().await;
-        // A node may have left meanwhile.
+        // A node may have left in the meantime.
         self.defer_for_absent(&selection.teachers).await?;
         let clearing = async {
             self.on_all_nodes(NodeStep::Clear(tenant.cloned())).await?;
@@ -269,7 +270,7 @@ impl Collector {
 
     async fn remove_job(&self, job_id: JobId, job: &Candidate) -> Result<(), UserError> {
         self.demand_leader()?;
-        // Its lead may take a moment to stop.
+        // The job's lead may take a moment to stop.
         for _ in 0..PASSES_MAX {
             if self.arguments.jobs.remove(job_id, job.seq).await?
                 || self.arguments.store.job(job_id).await?.is_none()
@@ -299,7 +300,7 @@ impl Collector {
         ] {
             for ControlRow { name, version, value } in rows::all(control, space).await? {
                 let is_erased = match name.split_once('/') {
-                    // The cursor of an endpoint.
+                    // A name without a slash is an endpoint's cursor.
                     None => false,
                     Some(_) if space == ControlSpace::Webhooks => mentions(&value, jobs),
                     Some((owner, _)) if tenant.is_some_and(|tenant| tenant.as_str() == owner) => true,
@@ -313,7 +314,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Removes the stored responses that are about these jobs, or quote an erased lesson.
+    /// Removes the stored responses that mention these jobs or quote an erased lesson.
     pub(super) async fn remove_responses(&self, jobs: &BTreeSet<JobId>) -> Result<(), UserError> {
         let control = &*self.arguments.control;
         let erased = self.arguments.lessons.erased().await?;

@@ -1,4 +1,5 @@
-//! In a cluster only the leader deletes from the shared store, so it also decides which jobs are kept. Other nodes forward requests.
+//! Garbage collection in a cluster. Only the leader deletes from the shared store, so it also manages the keep markers.
+//! Other nodes forward their requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,11 +28,11 @@ const KEEP: &str = "keep";
 const ERASE: &str = "erase";
 const STEP: &str = "erasure step";
 
-/// How long the leader waits for the other nodes to clean up. They continue without it.
+/// The time that the leader waits for the other nodes to clean up. They continue after the timeout.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Collector {
-    /// Handles the requests that other nodes forward.
+    /// Registers the handlers for requests that other nodes forward.
     pub(crate) fn serve(self: &Arc<Self>) {
         let cluster = &self.arguments.cluster;
         if !cluster.is_shared() {
@@ -73,7 +74,7 @@ impl Collector {
         });
     }
 
-    /// Has the leader collect for a caller.
+    /// Runs a collection on the leader for `caller`.
     pub(crate) async fn ask_leader(
         self: &Arc<Self>,
         caller: &Caller,
@@ -85,7 +86,7 @@ impl Collector {
         self.forward(COLLECT, &(caller, request)).await
     }
 
-    /// Has the leader keep or release a job.
+    /// Sets or releases a job's keep marker on the leader.
     pub(crate) async fn keep_at_leader(
         &self,
         caller: &Caller,
@@ -98,7 +99,7 @@ impl Collector {
         self.forward(KEEP, &(caller, job_id, is_kept)).await
     }
 
-    /// Has the leader erase data.
+    /// Runs an erasure on the leader.
     pub(crate) async fn erase_at_leader(
         self: &Arc<Self>,
         caller: &Caller,
@@ -112,7 +113,7 @@ impl Collector {
         self.forward(ERASE, &(caller, request)).await
     }
 
-    /// Has every live node take a step, and merges what they find.
+    /// Runs an erasure step on every live node, and merges the results.
     pub(super) async fn on_all_nodes(&self, step: NodeStep) -> Result<Found, UserError> {
         let cluster = &self.arguments.cluster;
         let cards = cluster.cards();
@@ -132,7 +133,7 @@ impl Collector {
         Ok(found)
     }
 
-    /// Has the other nodes clean up after a round.
+    /// Requests that the other nodes clean up after a round.
     pub(super) async fn notify_peers(&self) {
         let cluster = &self.arguments.cluster;
         let cards = self.arguments.cluster.cards();
@@ -145,7 +146,7 @@ impl Collector {
         let _ = timeout(PEERS_TIMEOUT, join_all(asking)).await;
     }
 
-    /// Removes what this node has to itself.
+    /// Collects this node's local data.
     async fn collect_local(&self) -> Result<(), UserError> {
         let _round = self.round.lock().await;
         self.use_room().await;
@@ -155,7 +156,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Fails unless this node is the leader and trusts its lease. A collection calls this before each deletion.
+    /// Fails unless this node is the leader and its lease is valid. A collection calls this before each deletion.
     pub(super) fn demand_leader(&self) -> Result<(), UserError> {
         if self.arguments.cluster.is_leader() {
             return Ok(());
@@ -164,7 +165,7 @@ impl Collector {
         Err(UserError::new(&codes::OWNER_CHANGED, message))
     }
 
-    /// These requests may be repeated, so they are sent again if another node has become the leader.
+    /// Sends a request to the leader. These requests are idempotent, so they are resent if the leader changes.
     async fn forward<A: DeserializeOwned>(
         &self,
         topic: &'static str,

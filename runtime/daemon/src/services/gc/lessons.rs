@@ -1,6 +1,7 @@
-//! The part of an erasure that each node does itself: its knowledge, receipts and cached files.
+//! The node-local part of an erasure: the node's knowledge, receipts and cached files.
 //!
-//! Lessons outlive their jobs. So before a job that has taught is collected, a row records whose it was.
+//! Lessons outlive their jobs. Before a job that produced lessons is collected, a row therefore records the subjects
+//! that it belonged to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,23 +25,23 @@ use crate::services::rows;
 
 const SPACE: ControlSpace = ControlSpace::Teachers;
 
-/// The time between two looks for erasures that have come from peers.
+/// The interval between checks for erasures received from peers.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A request of the leader to a node.
+/// An erasure step that the leader runs on each node.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum NodeStep {
-    /// Finds the jobs that have taught. Private lessons are known to one node only.
+    /// Finds the jobs that produced lessons. Private lessons are known to only one node.
     Teachers,
-    /// Finds the lessons of some work, and the jobs that were shown them.
+    /// Finds the lessons from the given sources, and the jobs that were shown them.
     Survey(Teachers),
-    /// Erases these lessons.
+    /// Erases the lessons from the given sources.
     Erase(Teachers),
-    /// Removes the node's copies of what is gone, and all receipts of an erased tenant.
+    /// Removes the node's copies of deleted data, and all receipts of the given tenant.
     Clear(Option<TenantId>),
 }
 
-/// The result of a step.
+/// The result of an erasure step.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Found {
     pub(super) lessons: BTreeSet<SignalId>,
@@ -50,7 +51,7 @@ pub(super) struct Found {
     pub(super) recalls: BTreeSet<JobId>,
 }
 
-/// Returns the mark by which a collected job is found.
+/// Returns the tag under which a subject's collected jobs are recorded.
 fn mark(tenant: &TenantId, subject: &ErasureSubject) -> String {
     match subject {
         ErasureSubject::Job(_) => subject.pseudonym(),
@@ -75,7 +76,7 @@ impl Collector {
                 }
             }
             NodeStep::Erase(teachers) => {
-                // Without its receipt, a recall can teach no more.
+                // Clear the receipts first, so that their recalls cannot produce more lessons.
                 lessons.clear_receipts(Some(&teachers)).await?;
                 lessons.erase(teachers).await?;
             }
@@ -92,7 +93,7 @@ impl Collector {
         Ok(found)
     }
 
-    /// Removes erased lessons from the receipts and the knowledge's file.
+    /// Removes erased lessons from the receipts and scrubs the knowledge database file.
     pub(super) async fn clear_knowledge(
         &self,
         tenant: Option<&TenantId>,
@@ -111,13 +112,14 @@ impl Collector {
         Ok(self.arguments.knowledge.commit(batch).await?)
     }
 
-    /// Clears this node of each lesson and task that is erased, here or on a peer, for as long as it is polled.
+    /// Periodically clears this node of the lessons and tasks that were erased here or on a peer, until the future is
+    /// dropped.
     pub(crate) async fn follow_erasures(self: Arc<Self>) {
         let mut cleared = ErasedSignals::new();
         let mut cleared_tasks = TaskErasures::new();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            // The leader may not have seen yet that this node had started.
+            // The leader may have deferred an erasure before it noticed that this node had started.
             if let Err(problem) = self.apply_missed_erasures().await {
                 debug!(%problem, "cannot apply missed erasures; retrying");
             }
@@ -132,7 +134,7 @@ impl Collector {
         }
     }
 
-    /// Returns the jobs that have taught, and forgets the collected ones whose lessons are gone.
+    /// Returns the jobs that produced lessons, and removes the rows of collected jobs whose lessons are gone.
     async fn teachers(&self) -> Result<BTreeSet<JobId>, UserError> {
         if !self.arguments.cluster.has_format(LABELS_FORMAT).await? {
             return Ok(self.arguments.lessons.teachers().await?);
@@ -148,7 +150,8 @@ impl Collector {
         Ok(teachers)
     }
 
-    /// The same with their origins, which a round may remove before them.
+    /// Returns the jobs that produced lessons, with their ancestors. The ancestors are resolved up front, because a
+    /// round may remove them first.
     pub(super) async fn teachers_with_origins(&self) -> Result<BTreeMap<JobId, Vec<JobId>>, UserError> {
         let mut teachers = BTreeMap::new();
         for job_id in self.teachers().await? {
@@ -157,7 +160,7 @@ impl Collector {
         Ok(teachers)
     }
 
-    /// Returns the jobs of which a job is a child or a fork, directly or not.
+    /// Returns the jobs that a job descends from as a child or a fork, directly or indirectly.
     pub(super) async fn origins(&self, job_id: JobId) -> Result<Vec<JobId>, UserError> {
         let mut chain = vec![job_id];
         while let Some(row) = self.arguments.store.job(chain[chain.len() - 1]).await? {
@@ -170,7 +173,7 @@ impl Collector {
         Ok(chain.split_off(1))
     }
 
-    /// Records the subjects whose erasure must reach the lessons of a job.
+    /// Records the subjects whose erasure must also erase this job's lessons.
     pub(super) async fn remember_teacher(&self, job_id: JobId, origins: &[JobId]) -> Result<(), UserError> {
         let first = self.first_frame(job_id).await?;
         let Some(spec) = first.as_ref().and_then(Frame::spec) else {
@@ -195,7 +198,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Returns the collected jobs of a subject whose lessons remain.
+    /// Returns a subject's already collected jobs whose lessons remain.
     pub(super) async fn collected_teachers(
         &self,
         tenant: &TenantId,

@@ -1,6 +1,7 @@
-//! The provenance of data that does not name its own source: a recall comes from an end user or a call, and a reflection from a recall.
+//! Provenance links for data that does not name its own source: a recall comes from an end user or a call, and a
+//! reflection from a recall.
 //!
-//! A recall is known by the job ID of its receipt, which the lessons that it teaches also carry.
+//! A recall is identified by the job ID of its receipt, which is also stored in the lessons learned from it.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +18,13 @@ use anthill_contracts::ports::store::StoreError;
 use super::{Collector, ago};
 use crate::services::rows;
 
-/// Older nodes expect a list of strings in each row of this space, and ignore a row that is not named after a job.
+/// The control space of links. Older nodes expect a list of strings in each of its rows, and ignore rows that are not
+/// named after a job.
 const SPACE: ControlSpace = ControlSpace::Teachers;
 const PREFIX: &str = "link/";
 const LINKS_PER_PAGE: usize = 1000;
 
-/// States that a recall or a job is erased with its source.
+/// A record that a recall or a job must be erased together with its source.
 pub(crate) struct Link {
     pub(super) tenant: TenantId,
     /// The pseudonym of an [`ErasureSubject`].
@@ -65,7 +67,7 @@ impl Link {
         self.source.parse().ok()
     }
 
-    /// Whether its target is the source of another link.
+    /// Whether this link's target is the source of another link.
     async fn is_continued(&self, control: &dyn ControlStore) -> Result<bool, StoreError> {
         let prefix = format!("{PREFIX}{}/{}/", self.tenant, self.target);
         let next = control.list(SPACE, prefix.clone(), 1).await?;
@@ -90,7 +92,7 @@ impl Link {
     }
 }
 
-/// Returns the receipt that is the ID of a recorded response of the model endpoint.
+/// Extracts the receipt from the ID of a recorded model endpoint response.
 pub(crate) fn receipt_in(reply: &Blob) -> Option<ReceiptId> {
     let reply: ModelReply = serde_json::from_slice(reply.bytes()).ok()?;
     let body: serde_json::Value = serde_json::from_str(&reply.raw?.body).ok()?;
@@ -120,7 +122,8 @@ impl Collector {
         }
     }
 
-    /// Returns the recalls in the recorded responses of these calls. Earlier releases stored no other link.
+    /// Returns the recalls found in the recorded responses of these calls. Earlier releases stored no other link to
+    /// them.
     pub(super) async fn recorded_recalls(&self, calls: Vec<JobId>) -> Result<Vec<JobId>, StoreError> {
         let store = &self.arguments.store;
         let mut recalls = Vec::new();

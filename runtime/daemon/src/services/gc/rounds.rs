@@ -1,8 +1,8 @@
-//! Rounds that callers ask for: a collection or an erasure may take longer than a request.
+//! Background rounds for collections and erasures, which may take longer than a request.
 //!
-//! A round goes on whether or not its caller waits. An answer comes soon in any case, and names the round where that is not
-//! over; a caller that asks for this round gets its outcome. The way rejected was to do a bounded part of the work in each
-//! request: which bodies may go is known only when all journals were looked through.
+//! A round continues whether or not its caller waits. A request always returns soon, with the round's number if it has
+//! not finished; the caller can then request that round's outcome. Doing a bounded part of the work in each request is
+//! not possible, because the removable blobs are known only after all journals have been scanned.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,16 +14,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time;
 
-/// How long a caller waits for an outcome at once; a server gives up later.
+/// Maximum time that one request waits for an outcome. It is shorter than the server's timeout.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
 
-/// The number of ended rounds above which they are forgotten.
+/// The number of stored rounds above which finished ones are discarded.
 const ENDED_MAX: usize = 64;
 
-/// The result of a round, or else the number of one that is still in progress.
+/// The result of a round, or its number if it is still in progress.
 pub(super) type Outcome<T> = Result<Result<T, u64>, UserError>;
 
-/// The rounds that callers have started, by their requests. Each holds what it works on, also if its callers are gone.
+/// The rounds that callers have started, by request. Each round owns the data that it works on, even if its callers are
+/// gone.
 pub(super) struct Rounds<K, T>(Mutex<Begun<K, T>>);
 
 struct Begun<K, T> {
@@ -40,7 +41,7 @@ struct Round<T> {
 
 impl<T> Round<T> {
     fn is_under_way(&self) -> bool {
-        // Without a sender it has ended without an outcome.
+        // A closed channel means that the round ended without an outcome.
         self.outcome.borrow().is_none() && !self.outcome.is_closed()
     }
 }
@@ -53,7 +54,7 @@ impl<K: Ord, T: Clone + Send + Sync + 'static> Rounds<K, T> {
         }))
     }
 
-    /// Waits a while for the round that is asked for, or the one in progress, or else a new one.
+    /// Waits a limited time for round `asked`, or else the round in progress, or else a new round that runs `work`.
     pub(super) async fn outcome<C>(
         &self,
         key: K,

@@ -20,21 +20,21 @@ use crate::bundles::LESSONS;
 use crate::services::call_spec::{USER_ALIAS, stored_user};
 use crate::services::files::inputs;
 
-/// A job as far as an erasure needs it.
+/// The facts about a job that an erasure needs.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(super) struct Candidate {
     pub(super) seq: u64,
     pub(super) is_open: bool,
     pub(super) has_doubt: bool,
-    /// The tenant and the key of the conversation that has a copy of its text.
+    /// The tenant and key of the conversation that has a copy of the job's text.
     pub(super) conversation: Option<(TenantId, String)>,
     is_visible: bool,
     is_named: bool,
-    /// The job of which it is a child, a fork or a shadow.
+    /// The job of which this one is a child, a fork or a shadow.
     origin: Option<JobId>,
-    /// Whether it may have been given lessons to rewrite.
+    /// Whether this is a reflection job, which may have been given lessons to rewrite.
     is_reflection: bool,
-    /// Whether it is the tenant's reflection on a recall.
+    /// Whether this is one of the tenant's reflections on a recall.
     is_of_recall: bool,
 }
 
@@ -47,11 +47,11 @@ pub(super) struct Selection {
     pub(super) shown_to: BTreeSet<JobId>,
     pub(super) links: Vec<Link>,
     pub(super) receipts: usize,
-    /// The data that may belong to the subject, but has no link to it.
+    /// Warnings about data that may belong to the subject but has no link to it.
     pub(super) warnings: Vec<String>,
 }
 
-/// Returns the tenant that a request is about, as far as it says so.
+/// Returns the tenant that `subject` names, or else the caller's acting tenant.
 pub(super) fn tenant_of(caller: &Caller, subject: &ErasureSubject) -> TenantId {
     match subject {
         ErasureSubject::Tenant(tenant) => tenant.clone(),
@@ -110,7 +110,7 @@ fn candidate(row: &JobRow, caller: &Caller, subject: &ErasureSubject) -> Result<
     })
 }
 
-/// Adds the shadows, forks and children of these jobs, and all that is linked to them.
+/// Adds to `chosen` the shadows, forks and children of its jobs, and everything linked to them, transitively.
 fn add_copies(chosen: &mut BTreeSet<JobId>, all: &BTreeMap<JobId, Candidate>, links: &[Link]) {
     loop {
         let shadows = chosen
@@ -145,7 +145,7 @@ fn named_upload(tenant: &TenantId, subject: &ErasureSubject) -> Option<FileKey> 
     })
 }
 
-/// Returns a warning if some of the remaining recalls could be those of an end user.
+/// Returns a warning if some of the remaining recalls have no link and could belong to the erased end user.
 fn unlinked_recalls(
     subject: &ErasureSubject,
     mut recalls: BTreeSet<JobId>,
@@ -240,7 +240,7 @@ impl Collector {
         })
     }
 
-    /// Returns the links that the specs of reflection jobs name and a crash has kept from being saved.
+    /// Returns the links that are named in the specs of reflection jobs but were not saved because of a crash.
     async fn unsaved_links(
         &self,
         all: &BTreeMap<JobId, Candidate>,
@@ -278,7 +278,7 @@ impl Collector {
         Ok(links)
     }
 
-    /// Returns the jobs and recalls that have come from a subject.
+    /// Returns the jobs and recalls that originate from a subject.
     async fn sources(
         &self,
         tenant: &TenantId,
@@ -296,7 +296,7 @@ impl Collector {
             chosen.extend((job.is_named || has_read).then_some(*job_id));
         }
         match subject {
-            // It may have been collected.
+            // The job may already have been collected.
             ErasureSubject::Job(job_id) if !all.contains_key(job_id) => drop(chosen.insert(*job_id)),
             ErasureSubject::Tenant(_) => {}
             _ => {
@@ -319,7 +319,8 @@ impl Collector {
         Ok(chosen)
     }
 
-    /// Returns a warning for each table that may matter to an erasure, and of which an earlier release kept only the file's name.
+    /// Returns a warning for each table that may be relevant to an erasure, but for which an earlier release stored
+    /// only the file name.
     async fn unlinked_tables(
         &self,
         tenant: &TenantId,
@@ -391,7 +392,7 @@ impl Collector {
                     ErasureSubject::Tenant(_) => false,
                     _ => row.tenant == tenant_of(caller, subject) && !row.job_id.is_call(),
                 };
-                // In a cluster, a row that the previous version has written names neither.
+                // In a cluster, a row written by the previous version has neither field, so read them from the journal.
                 if may_be_named && row.user.is_none() && row.conversation.is_none() {
                     let first = self.first_frame(row.job_id).await?;
                     let context = first
@@ -405,7 +406,7 @@ impl Collector {
         }
     }
 
-    /// Returns the frame with a job's spec, unless its journal is damaged.
+    /// Returns the frame with a job's spec, or `None` if its journal is damaged.
     pub(super) async fn first_frame(&self, job_id: JobId) -> Result<Option<Frame>, UserError> {
         match self.arguments.store.frames(job_id, 1, 1).await {
             Err(StoreError::Corrupt { .. }) => Ok(None),
@@ -418,7 +419,7 @@ impl Collector {
         Ok(spec.iter().flat_map(|spec| inputs::uploads_of(spec)).collect())
     }
 
-    /// Returns the uploads that the chosen jobs have read, and none of the others.
+    /// Returns the uploads that are read by the `chosen` jobs and by none of the `others`.
     async fn uploads_only_of(
         &self,
         chosen: &BTreeMap<JobId, Candidate>,
@@ -439,7 +440,7 @@ impl Collector {
         Ok(uploads)
     }
 
-    /// Whether a job of the reflection was given one of these lessons.
+    /// Whether a reflection job was given one of these lessons.
     async fn rewrites(&self, job_id: JobId, lessons: &BTreeSet<SignalId>) -> Result<bool, UserError> {
         let frame = self.first_frame(job_id).await?;
         let spec = frame.as_ref().and_then(Frame::spec);
@@ -453,7 +454,7 @@ impl Collector {
     }
 }
 
-/// Returns the jobs that are erased with these ones, such as their reflections.
+/// Returns the jobs that must be erased together with `sources`, such as their reflections.
 fn linked_jobs(sources: &BTreeSet<JobId>, links: &[Link], all: &BTreeMap<JobId, Candidate>) -> Vec<JobId> {
     let own = links
         .iter()

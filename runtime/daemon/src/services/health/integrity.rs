@@ -1,6 +1,7 @@
-//! Checks the store for damage in the background: at the start, periodically, and after a read that suggests damage.
+//! Checks the store for damage in the background: at startup, periodically, and after a read that suggests damage.
 //!
-//! The result is not final. A damaged store is checked again, so the daemon becomes ready if, for example, a missing file is put back.
+//! The result is not final. A damaged store is checked again, so the daemon becomes ready if, for example, a missing
+//! file is put back.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,13 +16,14 @@ use tracing::{error, info, warn};
 
 use super::{Concern, Vitals};
 
-/// The stages, each with the longest time for which it delays readiness at the start. A large store is then checked while it serves.
+/// The check stages, each with the maximum time for which it may delay readiness at startup. After that, a large store
+/// is checked while it serves requests.
 const STAGES: [(CheckStage, Duration); 2] = [
     (CheckStage::Pages, Duration::from_secs(5)),
     (CheckStage::Contents, Duration::from_secs(1)),
 ];
 
-/// How often the schedule is consulted.
+/// The interval between tests of whether a check is due.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// The pause before a full check of a store that is damaged, or suspected to be.
@@ -33,7 +35,8 @@ const PAGES_PAUSE: Pause = Pause::new(Duration::from_mins(1), 200);
 /// The pause between routine full checks.
 const FULL_PAUSE: Pause = Pause::new(Duration::from_hours(1), 200);
 
-/// A minimum pause, which is at least a multiple of the last check's duration, so that checks take a bounded share of the time.
+/// The pause between checks: at least `min`, and at least `factor` times the last check's duration, so that checks take
+/// a bounded share of the time.
 #[derive(Clone, Copy)]
 struct Pause {
     min: Duration,
@@ -50,7 +53,7 @@ impl Pause {
     }
 }
 
-/// The end and the duration of a stage's last run.
+/// The end time and duration of a stage's last run.
 #[derive(Debug, Clone, Copy, Default)]
 struct Run {
     ended: Duration,
@@ -80,7 +83,7 @@ impl Schedule {
     }
 }
 
-/// The task's state.
+/// The state of the integrity check task.
 struct Watcher {
     vitals: Vitals,
     store: Arc<SqliteStore>,
@@ -97,7 +100,7 @@ pub(super) async fn watch(vitals: Vitals, store: Arc<SqliteStore>) {
         damage: None,
     };
     if watcher.store.was_closed_cleanly() {
-        // The daemon would be ready if it had kept running.
+        // After a clean shutdown, report ready before checking: the daemon would be ready had it not been stopped.
         watcher.report();
         sleep(POLL_EVERY).await;
     }
@@ -174,7 +177,7 @@ impl Watcher {
     }
 }
 
-/// The hindrance while the daemon reopens its store to rebuild the projections.
+/// The readiness message while the daemon reopens its store to rebuild the projections.
 pub(crate) const REBUILDING: &str = "`views.db` is damaged and is being rebuilt from the journal";
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Work that operators let go on with less than usual, beside what they hold back.
+//! The degradation levels that operators set.
 //!
-//! Of one operator's words for the same work the last one counts. It is written before it counts in memory, so a level that
-//! was acknowledged is the next daemon's as well.
+//! The last level set for a scope wins. It is stored before it is applied in memory, so an acknowledged level survives
+//! a restart.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -15,7 +15,7 @@ use tracing::info;
 use super::{HoldService, Shared, encoded, name_of};
 
 impl Shared {
-    /// Lets work go on at the level that an operator says.
+    /// Sets the degradation level that an operator requests.
     pub(super) async fn degrade(
         &self,
         request: DegradeRequest,
@@ -38,7 +38,8 @@ impl Shared {
         Ok(degradation)
     }
 
-    /// Writes a level down, in place of the one before; nothing is kept of the usual one. Returns `false` if another node was faster.
+    /// Stores a level, replacing the previous one. The default level is stored as the absence of a row. Returns `false`
+    /// if another node changed the row first.
     async fn keep(&self, degradation: &Degradation, caller: &Caller) -> Result<bool, UserError> {
         let name = name_of(degradation.tenant.as_ref(), &degradation.scope);
         let version = self.sync_levels().await?.get(&name).copied().unwrap_or_default();
@@ -59,7 +60,7 @@ impl Shared {
         Ok(self.control.record(entry, Some(change)).await?)
     }
 
-    /// How many levels operators of a tenant, or of all, have set.
+    /// Returns the number of levels set by the operators of `tenant`, or of all tenants.
     fn levels_of(&self, tenant: Option<&TenantId>) -> usize {
         let levels = self.levels.list();
         let own = levels.iter().filter(|known| known.tenant.as_ref() == tenant);
@@ -67,7 +68,7 @@ impl Shared {
     }
 }
 
-/// Refuses a part of the work that cannot go on with less than the rest.
+/// Rejects a scope that cannot be degraded separately.
 pub(super) fn check(scope: &Scope) -> Result<(), UserError> {
     if matches!(scope, Scope::All | Scope::Tenant(_)) {
         return Ok(());

@@ -24,21 +24,17 @@ use crate::services::keys::Keys;
 /// Number of recent jobs whose tenants and bundles count as known.
 const JOBS_MAX: usize = 1000;
 
-/// A caller's holds, with warnings based on the names that the caller may know.
+/// A caller's hold API that adds warnings, based on the names that the caller may see.
 pub(crate) struct NameCheckedHolds {
-    /// The caller's holds.
     pub(crate) holds: Arc<dyn HoldControl>,
-    /// The caller.
     pub(crate) caller: Caller,
-    /// The caller's jobs.
     pub(crate) jobs: Arc<dyn JobReads>,
-    /// The caller's bundles.
     pub(crate) bundles: Arc<dyn BundleControl>,
-    /// API keys, for their tenants.
+    /// The API keys, whose tenants count as known.
     pub(crate) keys: Keys,
-    /// The configuration, for its tenants.
+    /// The configuration, whose tenants count as known.
     pub(crate) serve: LiveConfig,
-    /// The providers.
+    /// The model registry, whose providers count as known.
     pub(crate) models: Arc<Registry>,
 }
 
@@ -83,7 +79,7 @@ impl NameCheckedHolds {
         self.unknown(scope).await
     }
 
-    /// Returns a warning if the scope names nothing that the caller knows. A failed lookup gives none.
+    /// Returns a warning if the scope names nothing that the caller can see. A failed lookup produces no warning.
     async fn unknown(&self, scope: &Scope) -> Option<String> {
         let (kind, name, known) = match scope {
             Scope::All | Scope::Effects | Scope::Draft | Scope::Triggers | Scope::Job(_) => return None,
@@ -143,7 +139,8 @@ impl NameCheckedHolds {
         Ok(known.iter().map(ToString::to_string).collect())
     }
 
-    /// Returns the built-in bundle, those that the caller can name, and the latest version of those of recent jobs.
+    /// Returns the built-in bundle, the bundles available to the caller, and the latest version of each bundle used by
+    /// recent jobs.
     async fn bundles(&self) -> Result<Vec<Bundle>, UserError> {
         let mut found = vec![anthill_brief::bundle()];
         for row in self.bundles.list().await? {

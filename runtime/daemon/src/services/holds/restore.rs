@@ -1,4 +1,5 @@
-//! Makes restored data safe to run. Its jobs may have written after the backup, and nothing records that any more.
+//! Makes restored data safe to run. Its jobs may have made writes after the backup, and the record of those writes is
+//! lost.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::event::LABELS_FORMAT;
@@ -23,7 +24,8 @@ pub(crate) async fn restored_at(control: &dyn ControlStore) -> Result<Option<Tim
     Ok(rows::load(control, ControlSpace::Settings, RESTORED).await?.1)
 }
 
-/// Records that the configured database or data directory was just restored, and holds its writes and triggers.
+/// Records that the configured database or data directory was just restored, and places holds on its writes and
+/// triggers.
 pub async fn hold_restored(config: &Config, now: Timestamp) -> Result<(), UserError> {
     let Some(url) = &config.cluster.store else {
         return hold(&boot::open_control(&config.data.dir)?, now).await;
@@ -40,7 +42,7 @@ async fn hold(control: &dyn ControlStore, now: Timestamp) -> Result<(), UserErro
     };
     let space = ControlSpace::Settings;
     while !rows::save(control, space, RESTORED, version(space, RESTORED).await?, &now).await? {}
-    // A schedule without a row catches nothing up.
+    // Remove the schedules' rows, so that they do not catch up on missed times.
     for row in rows::all(control, ControlSpace::Schedules).await? {
         control
             .remove(ControlSpace::Schedules, row.name, row.version)

@@ -1,4 +1,4 @@
-//! Brings the holds and levels in memory up to date with the store, where any node may have changed them.
+//! Synchronizes the in-memory holds and degradation levels with the store, which any node may have changed.
 
 use std::collections::BTreeMap;
 
@@ -15,18 +15,18 @@ use tracing::warn;
 use super::{Shared, encoded, name_of};
 use crate::services::rows;
 
-/// The rows of holds as this node last applied them, by name.
+/// The hold rows as this node last applied them, by name.
 pub(super) type Applied = BTreeMap<String, StoredHold>;
 
-/// The row of a hold.
+/// The applied state of a hold's row.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct StoredHold {
     pub(super) version: u64,
-    /// A random id of the last `kill`, in a cluster. Each node cuts off its calls when it sees a new one.
+    /// In a cluster, the random ID of the last `kill`. Each node aborts its calls when it sees a new one.
     pub(super) kill: Option<u128>,
 }
 
-/// The value of a row that has a `kill`. Any other value is the hold alone.
+/// The value of a row that has a `kill`. Other rows contain only the hold.
 #[derive(Serialize, Deserialize)]
 struct Killed {
     kill: u128,
@@ -51,7 +51,7 @@ impl Shared {
             let version = row.version;
             current.insert(row.name, StoredHold { version, kill });
         }
-        // It was stored before the holds of a restore, and must be known before they are lifted.
+        // The restore time is stored before a restore's holds, and must be loaded before they are lifted.
         self.holds
             .set_restored_at(super::restored_at(&*self.control).await?);
         *applied = current;
@@ -81,7 +81,6 @@ impl Shared {
     }
 }
 
-/// Returns the stored holds.
 pub(crate) async fn stored_holds(control: &dyn ControlStore) -> Result<Vec<Hold>, StoreError> {
     let mut holds = Vec::new();
     for row in rows::all(control, ControlSpace::Holds).await? {
@@ -90,7 +89,7 @@ pub(crate) async fn stored_holds(control: &dyn ControlStore) -> Result<Vec<Hold>
     Ok(holds)
 }
 
-/// Returns the value of a hold's row.
+/// Encodes the value of a hold's row.
 pub(super) fn value_of(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, UserError> {
     match kill {
         Some(kill) => encoded(&Killed { kill, hold }),
@@ -98,8 +97,8 @@ pub(super) fn value_of(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, UserEr
     }
 }
 
-/// Returns the hold of a row, with its `kill`. The name of a damaged row still gives the scope, which stays held until an operator
-/// lifts it: skipping the row would start work that a person has stopped.
+/// Decodes a row into its hold and `kill`. For a damaged row, the scope is taken from the row name and stays held until
+/// an operator lifts it, because skipping the row would start work that a person has stopped.
 fn read(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreError> {
     if let Ok(Killed { kill, hold }) = rmp_serde::from_slice(&row.value) {
         return Ok(Some((hold, Some(kill))));

@@ -1,4 +1,4 @@
-//! Sums up the spending of stored jobs by day, model and bundle.
+//! Sums the spending of stored jobs by day, model and bundle.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use anthill_contracts::ports::inspection::{BundleSpending, Spending};
 use anthill_contracts::ports::store::{DailySpending, JobFilter, Store, StoreError};
 use anthill_store::fold::{Delta, JobFold};
 
-/// Number of jobs that are in memory at once.
+/// The number of jobs read per page.
 const PAGE_JOBS: usize = if cfg!(test) { 2 } else { 2000 };
 
 /// Maximum number of jobs that are read.
@@ -20,7 +20,7 @@ const OLD_ROWS_MAX: usize = 2000;
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Reads jobs of any age, because an old one may have been resumed.
+/// Returns the spending of the last `days` days. Jobs of any age are read, because an old job may have been resumed.
 pub(super) async fn read(
     store: &dyn Store,
     caller: &Caller,

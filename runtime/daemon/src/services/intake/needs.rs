@@ -1,6 +1,6 @@
-//! The resources that a job needs of a node in a cluster, and those that this node has.
+//! Resource matching in a cluster: the resources that a job needs, and the ones that this node offers.
 //!
-//! | Resource | Met by a node that has | In its card |
+//! | Resource | Met by a node that has | Advertised in the node's card |
 //! |---|---|---|
 //! | `folder:NAME@TENANT`, `bundle:NAME@TENANT` | that entry for the tenant, and its directory | yes |
 //! | `provider:NAME` | that provider, and its key | yes |
@@ -43,18 +43,18 @@ const CACHED_MAX: usize = 64;
 /// The maximum number of probed resources in a node's card.
 const PROBED_MAX: usize = 256;
 
-/// The parts of a node that decide which jobs it can run.
+/// The providers, secrets and other resources that determine which jobs a node can run.
 pub struct Equipment {
     models: Arc<Registry>,
     blobs: Arc<dyn BlobStore>,
     cached: Mutex<BTreeMap<Digest, Arc<Roles>>>,
     vault: Arc<dyn Vault>,
-    /// The resources that no configuration lists, that jobs have needed, and that the node had then.
+    /// Resources outside the configuration that a job has needed and a probe has found.
     probed: Mutex<Resources>,
 }
 
 impl Equipment {
-    /// Describes a node with these providers and secrets. `blobs` has the bundles of journaled jobs.
+    /// Creates the resources of a node with these providers and secrets. `blobs` stores the bundles of journaled jobs.
     pub fn new(models: Arc<Registry>, blobs: Arc<dyn BlobStore>, vault: Arc<dyn Vault>) -> Self {
         Self {
             models,
@@ -65,7 +65,7 @@ impl Equipment {
         }
     }
 
-    /// Returns the resources for the node's card.
+    /// Returns the resources to advertise in the node's card.
     pub(super) fn offers(&self, serve: &ServeConfig) -> Resources {
         let mut offers = Resources::new();
         for (kind, entries) in [("folder", &serve.folders), ("bundle", &serve.bundles)] {
@@ -87,13 +87,13 @@ impl Equipment {
         offers
     }
 
-    /// Returns whether the node meets a need, and remembers that for its card.
+    /// Whether the node meets a need. A probed resource is remembered for the node's card.
     pub(super) fn meets(&self, need: &str, offers: &Resources) -> bool {
         if is_offered(need, offers) {
             return true;
         }
         let is_met = self.probe(need);
-        // A listed path would tell callers that it exists.
+        // Advertising a path would reveal to callers that it exists.
         let is_path = need.starts_with("path:") || need.starts_with("script:");
         let mut probed = self.probed.lock().unwrap_or_else(PoisonError::into_inner);
         if is_met && !is_path && probed.len() < PROBED_MAX {
@@ -194,7 +194,7 @@ fn role_programs(bundle: &Bundle) -> Vec<&Program> {
     programs
 }
 
-/// Returns the ways in which a tool and its probe run.
+/// Returns the run definitions of a tool and of its probe.
 fn runs(tool: &OwnTool) -> impl Iterator<Item = &ToolRun> {
     tool.probe.iter().map(|probe| &probe.run).chain([&tool.run])
 }
@@ -246,7 +246,7 @@ fn of_programs(bundle: &Bundle) -> Resources {
     }
     let names = programs.iter().filter_map(|program| program.argv.first());
     let installed = names.filter(|name| !bundle.files.contains_key(name.trim_start_matches("./")));
-    // The program behind a package runner or a variable is known only when it starts.
+    // A program started through a package runner or named by a variable is known only at run time.
     let installed =
         installed.filter(|name| !PACKAGE_RUNNERS.contains(&name.as_str()) && !name.contains("${"));
     installed.map(|name| format!("program:{name}")).collect()

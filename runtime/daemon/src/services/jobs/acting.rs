@@ -1,4 +1,4 @@
-//! The changes that this node makes to jobs for one caller. It acquires each job before it writes to it.
+//! The job commands that this node executes for one caller. The node acquires each job before it writes to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,24 +34,24 @@ use crate::services::call_spec::is_call;
 use crate::services::rollouts::Placement;
 use crate::services::trail::Asked;
 
-/// A change to a job that exists.
+/// A change to an existing job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Change {
     /// Starts another run.
     Resume(Resumption),
     /// Ends the job.
     Cancel,
-    /// Undoes its writes.
+    /// Undoes the job's writes.
     Compensate,
-    /// Answers it or raises its limits, whether or not it runs.
+    /// Delivers an answer or raises the job's limits, whether or not it is running.
     Request(JobRequest),
 }
 
-/// A run that has started, with its room; none if no run was needed.
+/// A started run with its permit, or `None` if no run was needed.
 pub(super) type Begun = Option<(JobRun, Room)>;
 
-/// A caller at work. A request waits for its turn first, so a caller that goes away meanwhile is forgotten with all that it has
-/// sent. From then on it runs to its end in one of the [`Tasks`].
+/// Executes one caller's job commands on this node. A command first waits for its lock, so it is dropped with its
+/// payload if the caller disconnects meanwhile. Once it has the lock, it runs to completion in [`Tasks`].
 pub(super) struct Acting {
     pub(super) caller: Caller,
     pub(super) wall: Wall,
@@ -59,13 +59,12 @@ pub(super) struct Acting {
 }
 
 impl Acting {
-    /// This caller, on these jobs.
     pub(super) fn new(caller: Caller, shared: Arc<Shared>) -> Self {
         let wall = shared.wall(&caller);
         Self { caller, wall, shared }
     }
 
-    /// Returns a job with the tenant that it has when this caller submits it.
+    /// Sets the job's tenant to the caller's, if the caller is limited to one.
     pub(super) fn own_spec(&self, mut spec: JobSpec) -> JobSpec {
         if let Some(own) = &self.caller.tenant {
             spec.tenant = own.clone();
@@ -93,7 +92,7 @@ impl Acting {
             .ok_or_else(|| peers::no_node(&unmet, &self.caller))
     }
 
-    /// Submits a job on this node, or finds the one that was submitted under the same key.
+    /// Submits a job on this node, or returns the job that was submitted under the same idempotency key.
     pub(super) async fn submit(
         self: &Arc<Self>,
         tasks: &Tasks,
@@ -172,11 +171,12 @@ impl Acting {
                 return Err(StoreError::Owned { job_id, owner }.into());
             }
         }
-        // It was on its way when something broke: under this id it may still turn up.
+        // An earlier submission was interrupted. Reuse its id, because its job may still appear.
         let known = place.submitted.filter(|known| known.asked == asked);
         let job_id = known.map_or_else(|| self.new_job_id(&spec), |known| known.job_id);
         let recording = async {
-            // In a cluster an unchanged record is written too, so that of two nodes that read it only one continues.
+            // In a cluster, even an unchanged record is rewritten, so that only one of two nodes that read it
+            // continues.
             if known.is_some() && !self.shared.cluster.is_shared() {
                 return Ok(());
             }
@@ -194,7 +194,8 @@ impl Acting {
         self.begin(spec, job_id, recording).await
     }
 
-    /// Submits a job, if there is room on this node or in its tenant's queue, and the caller may. `recording` runs once both are sure.
+    /// Submits a job if it passes admission and this node or its tenant's queue has capacity. `recording` runs after
+    /// both checks have passed.
     async fn begin(
         &self,
         spec: JobSpec,
@@ -261,7 +262,8 @@ impl Acting {
         Ok(run)
     }
 
-    /// Takes the room of a job meanwhile: to list its documents is as much work as to begin it.
+    /// Returns a job's forecast. Holds a permit meanwhile, because listing the job's documents is as much work as
+    /// starting it.
     pub(super) async fn forecast(
         self: &Arc<Self>,
         tasks: &Tasks,
@@ -278,7 +280,7 @@ impl Acting {
         forecasting.await
     }
 
-    /// Returns the job as it is submitted for this caller.
+    /// Runs admission for this caller, and returns the spec to submit.
     pub(super) async fn admit(&self, spec: JobSpec) -> Result<JobSpec, UserError> {
         let caller = self.caller.clone();
         let admitting = self
@@ -313,7 +315,8 @@ impl Acting {
         problem.in_short()
     }
 
-    /// Changes a job on this node, and returns the end of a cancelled one. `logging` runs once the request has its turn.
+    /// Applies a change to a job on this node, and returns the job's end if it was cancelled. `logging` runs once the
+    /// job's lock is held.
     pub(super) async fn change(
         self: &Arc<Self>,
         tasks: &Tasks,
@@ -325,7 +328,8 @@ impl Acting {
         if job_id.is_child() {
             return Err(of_child(&self.wall.row(job_id).await?));
         }
-        // A lead that lets calls end before it pauses takes its time, and meanwhile others may want to cancel the job.
+        // Deliver the request without the lock: a lead that finishes its calls before pausing can be slow, and others
+        // may want to cancel the job meanwhile.
         if let Change::Request(request) = &change
             && self.shared.node.tell(job_id, request.clone()).await?
         {
@@ -354,7 +358,7 @@ impl Acting {
         })
     }
 
-    /// Takes room for a run of a job on this node, and acquires the job.
+    /// Takes a permit to run a job on this node, and acquires the job.
     async fn room_for(&self, row: &JobRow) -> Result<Room, UserError> {
         let shared = &self.shared;
         self.check_met(&shared.needs_of(row.job_id).await?).await?;
@@ -363,7 +367,7 @@ impl Acting {
         Ok(room)
     }
 
-    /// Keeps the room and the ownership of a job if a run has started, and else gives both up.
+    /// Returns the run with its permit if it started. Otherwise releases the permit and the job.
     pub(super) async fn keep(
         &self,
         job_id: JobId,
@@ -401,7 +405,7 @@ impl Acting {
                     "set either `model` or `invalid`",
                 ));
             }
-            // The caller may choose the models that it could for a fork.
+            // Validate the model as for a fork, which allows the caller the same models.
             self.forked(
                 job_id,
                 ForkRequest {
@@ -429,11 +433,12 @@ impl Acting {
         self.keep(row.job_id, room, started.await.map(Some)).await
     }
 
-    /// Starts a run with what a person asks of a job. If it cannot run here now, records the request and makes the job due.
+    /// Starts a run that handles a person's request. If the job cannot run here now, records the request and makes the
+    /// job due.
     async fn resume_for(&self, row: &JobRow, request: JobRequest) -> Result<Begun, UserError> {
         let shared = &self.shared;
         let job_id = row.job_id;
-        // Another caller may have begun a run meanwhile.
+        // Another caller may have started a run meanwhile.
         if shared.node.tell(job_id, request.clone()).await? {
             return Ok(None);
         }
@@ -479,7 +484,7 @@ impl Acting {
     ) -> Result<VerdictResponse, UserError> {
         let shared = &self.shared;
         let mut rows = self.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
-        // The knowledge finds any task by its id, also one of another tenant.
+        // The knowledge actor accepts any task id, even another tenant's, so check that the task is this job's.
         rows.retain(|task| match verdict.task_id {
             Some(task_id) => task.task_id == task_id,
             None => is_judged(task),
@@ -510,7 +515,7 @@ impl Acting {
                     .collect(),
             );
         }
-        // Only a browser's feedback comes from a caller with this role.
+        // A caller with this role can only be sending feedback from a browser.
         if self.caller.role == Role::Viewer {
             return shared
                 .node
@@ -521,13 +526,13 @@ impl Acting {
     }
 }
 
-/// Whether the daemon resumes a paused job by itself after a write to it. It resumes neither a command's job, nor one whose
-/// documents could not be read.
+/// Whether the daemon resumes a paused job automatically after a write to it. It resumes neither a CLI command's job
+/// nor one whose documents could not be read.
 fn goes_on_by_itself(row: &JobRow) -> bool {
     row.submitter.is_some() && !row.reason.is_some_and(ReasonCode::ends_partial)
 }
 
-/// Keeps the room of a run until it ends.
+/// Holds a run's permit until the run ends.
 pub(super) async fn to_the_end(begun: Begun) {
     if let Some((run, room)) = begun {
         room.follow(run).await;
@@ -539,7 +544,7 @@ fn is_judged(task: &TaskRow) -> bool {
     task.status == TaskStatus::Succeeded || task.reason.is_some_and(ReasonCode::judges_work)
 }
 
-/// Returns the error for a request that only a child's parent takes.
+/// Returns the error for a request that must be sent to the child job's parent.
 fn of_child(child: &JobRow) -> UserError {
     let parent = child
         .parent()

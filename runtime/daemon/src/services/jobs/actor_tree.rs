@@ -1,4 +1,4 @@
-//! The live supervision trees of a cluster's nodes, as one caller may see them, and crashes on request.
+//! Live supervision trees of a cluster's nodes, filtered for one caller, and crash injection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use super::wall::{Wall, require_role};
 use super::{Shared, peers};
 use crate::services::trail::Asked;
 
-/// The time for which another node is waited for. It is longer than a node waits for its leads.
+/// The timeout for another node's reply. It is longer than a node's timeout for its leads.
 const REPLY_WAIT: Duration = Duration::from_secs(4);
 
 /// Maximum number of ids that an error lists.
 const LISTED_MAX: usize = 5;
 
-/// The jobs to show; all if there is no set.
+/// The jobs to show, or `None` for all.
 pub(super) type JobSet = Option<BTreeSet<JobId>>;
 
 /// Returns the trees of all nodes, with all jobs or with one and its children.
@@ -80,7 +80,7 @@ async fn of_peer(shared: &Shared, node: NodeId, name: &str, caller: &Caller, job
     tree
 }
 
-/// Crashes an actor of the caller's tree, once that is in the audit log.
+/// Crashes an actor that the caller can see, after recording the request in the audit log.
 pub(super) async fn crash(shared: &Shared, wall: &Wall, actor: &str) -> Result<ActorRow, UserError> {
     let caller = wall.caller();
     require_role(caller, Role::Operator)?;

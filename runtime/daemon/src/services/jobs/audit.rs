@@ -1,7 +1,7 @@
-//! The audit of tool calls: each job's ledger, merged with the tool steps that have no entry in it.
+//! The tool call audit, which merges each job's effect ledger with the tool steps that have no entry in it.
 //!
-//! Jobs are listed newest first, and the calls of a job on one page by time. A page ends after a fixed amount of reading, whatever
-//! the filter lets through, so it may be empty although more follow.
+//! Jobs are listed newest first, and a job's calls within a page are sorted by time. A page ends after a fixed number
+//! of rows is read, however many match the filter, so an empty page can be followed by more.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,13 +23,14 @@ use super::wall::{VisibleJob, Wall, require_role};
 /// Number of jobs, ledger entries or steps in one read.
 const BATCH_ROWS: usize = 1000;
 
-/// Amount of reading after which a page ends, in rows.
+/// Number of rows read after which a page ends.
 const PAGE_WORK_MAX: usize = 4000;
 
 /// Cost of opening a job, in rows.
 const JOB_WORK: usize = 20;
 
-/// The start of a page: a job, and how many of its ledger entries and steps have been read. Written `JOB:ENTRIES:STEPS`.
+/// The start of a page: a job, and the number of its ledger entries and steps already read. Formatted as
+/// `JOB:ENTRIES:STEPS`.
 #[derive(Debug, Clone, Copy)]
 struct Cursor {
     job_id: JobId,
@@ -129,7 +130,7 @@ async fn jobs_from(wall: &Wall, start: Option<Cursor>) -> Result<(Vec<JobRow>, O
     if let Some(job_id) = before {
         match wall.row(job_id).await {
             Ok(job) => jobs.insert(0, job),
-            // It was removed since the previous page.
+            // The job was removed since the previous page.
             Err(problem) if problem.code == &codes::JOB_NOT_FOUND => {}
             Err(problem) => return Err(problem),
         }
@@ -156,7 +157,8 @@ async fn read(
     since: Option<Timestamp>,
 ) -> Result<Batch, UserError> {
     let job = wall.pass(row.job_id).await?;
-    // The steps come first: an entry is written before its step, so a running job's step is never taken for one without.
+    // Read the steps first. An entry is written before its step, so a running job's step is never mistaken for one
+    // without an entry.
     let steps = job
         .steps_at(cursor.steps..cursor.steps + BATCH_ROWS as u64)
         .await?;
@@ -224,7 +226,7 @@ fn of_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
     }
 }
 
-/// Describes a tool step as a call that no rule applied to.
+/// Converts a tool step to an audited call that no rule applied to.
 fn of_step(job: &JobRow, step: StepRow) -> Option<AuditedCall> {
     let StepKind::Tool { call_id, tool, ok } = step.kind else {
         return None;

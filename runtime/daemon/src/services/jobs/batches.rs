@@ -1,4 +1,4 @@
-//! Joins a batch of a table's rows with the tasks that worked on them.
+//! Results of a table job: joins one batch of rows with the tasks that processed them.
 
 use std::collections::HashMap;
 
@@ -94,7 +94,7 @@ async fn tasks_of(
                     .into_iter()
                     .map(|task| (child, task)),
             ),
-            // It is about to be created.
+            // The child job has not been created yet.
             Err(problem) if problem.code == &codes::JOB_NOT_FOUND => {}
             Err(problem) => return Err(problem),
         }

@@ -1,7 +1,8 @@
-//! Which bodies belong to a job: those that its journal names with their chains, its bundle, and the files of that bundle.
+//! Blob access control. A job may read the blobs that its journal references, including their chains, its bundle, and
+//! the bundle's files.
 //!
-//! Bodies are kept by their content, and jobs of all tenants share them. So a hash shows nothing by itself: it must be one
-//! that the caller's own job names. The way rejected was a list of owners beside each body, which every append would write.
+//! Blobs are content-addressed and shared between the jobs of all tenants, so knowing a hash grants nothing: the
+//! caller's own job must reference it. Blobs have no list of owners, because every append would have to update it.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,39 +16,40 @@ use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::{Store, StoreError};
 
-/// Most jobs whose addresses are remembered.
+/// Maximum number of jobs in the cache.
 const JOBS_MAX: usize = 64;
 
-/// Most addresses of these together, about 50 MB; those of the job that was asked for last stay, however many they are.
+/// Maximum number of cached addresses across all jobs, about 50 MB. The most recently used job is never evicted,
+/// however many it has.
 const ADDRESSES_MAX: usize = 1_000_000;
 
-/// Frames that are read at once.
+/// Number of frames in one read.
 const FRAMES_AT_ONCE: usize = 512;
 
-/// What is remembered of the jobs that were asked for last, the oldest question first.
+/// An LRU cache of the blobs that each job references, least recently used first.
 #[derive(Default)]
 pub(super) struct Bodies(Mutex<VecDeque<Arc<Known>>>);
 
-/// What is remembered of one job.
+/// The cache entry of one job.
 struct Known {
     job_id: JobId,
     named: tokio::sync::Mutex<Named>,
-    /// How many addresses `named` holds.
+    /// The number of addresses in `named`.
     size: AtomicUsize,
 }
 
-/// The addresses that a journal names, as far as it has been read.
+/// The blob addresses in the part of a journal that has been read.
 #[derive(Default)]
 struct Named {
     addresses: HashSet<Digest>,
-    /// The versions of its shared artifacts, each as its digest and its difference from the one before.
+    /// The versions of each shared artifact, as a digest and a diff from the previous version.
     shared: BTreeMap<ArtifactId, Vec<(Digest, Splice)>>,
-    /// The last frame that was read.
+    /// The sequence number of the last frame that was read.
     seq: u64,
 }
 
 impl Bodies {
-    /// Whether a job names this address.
+    /// Whether a job references this address.
     pub(super) async fn has(
         &self,
         store: &dyn Store,
@@ -56,7 +58,7 @@ impl Bodies {
     ) -> Result<bool, StoreError> {
         let known = self.of(job_id);
         let mut named = known.named.lock().await;
-        // A journal only grows: what it named once it names still.
+        // Journals are append-only, so a cached reference stays valid.
         if named.addresses.contains(&address) {
             return Ok(true);
         }
@@ -66,7 +68,7 @@ impl Bodies {
         Ok(named.addresses.contains(&address))
     }
 
-    /// Returns the body of a version of a shared artifact, which is not stored whole.
+    /// Rebuilds a version of a shared artifact from its diffs, because it is not stored whole.
     pub(super) async fn shared(
         &self,
         store: &dyn Store,
@@ -88,7 +90,7 @@ impl Bodies {
         Ok(Blob::new(text.into_bytes()))
     }
 
-    /// What is remembered of a job, which is the last that was asked for now.
+    /// Returns a job's cache entry, creating it if necessary, and marks it as the most recently used.
     fn of(&self, job_id: JobId) -> Arc<Known> {
         let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let place = jobs.iter().position(|known| known.job_id == job_id);
@@ -114,7 +116,7 @@ fn is_too_much(jobs: &VecDeque<Arc<Known>>) -> bool {
 }
 
 impl Named {
-    /// Takes in what the journal has beyond what was read. Stopped anywhere, it goes on from there the next time.
+    /// Reads the journal's new frames. Cancel-safe: the next call resumes after the last complete page.
     async fn read_on(&mut self, store: &dyn Store, job_id: JobId) -> Result<(), StoreError> {
         loop {
             let frames = store.frames(job_id, self.seq + 1, FRAMES_AT_ONCE).await?;
@@ -132,7 +134,7 @@ impl Named {
             if let Some(BundleRef::Kept { address, .. }) = bundle {
                 self.read_bundle(store, address).await?;
             }
-            // After the last wait, so that a request that is dropped adds none twice.
+            // This comes after the last await, so that a dropped request cannot add a version twice.
             for event in frames.iter().flat_map(|frame| &frame.events) {
                 if let JobEvent::SharedArtifactChanged { version, splice } = event {
                     self.shared
@@ -151,7 +153,7 @@ impl Named {
             self.addresses.insert(address);
             link = match store.blob(address).await {
                 Ok(body) => predecessor(&body),
-                // A request for this link reports it.
+                // A request for this link will report the error.
                 Err(StoreError::NoBlob { .. } | StoreError::Corrupt { .. }) => None,
                 Err(error) => return Err(error),
             };
@@ -163,11 +165,12 @@ impl Named {
         self.addresses.insert(address);
         let body = match store.blob(address).await {
             Ok(body) => body,
-            // Asked for by its address, it is missed there.
+            // A request for the bundle itself will report that it is missing.
             Err(StoreError::NoBlob { .. }) => return Ok(()),
             Err(error) => return Err(error),
         };
-        // One that cannot be read names no files. Its job says so when it is resumed; its other bodies are shown.
+        // An unparsable bundle references no files. Resuming the job reports the error, and its other blobs stay
+        // readable.
         let bundle: Bundle = serde_json::from_slice(body.bytes()).unwrap_or_default();
         self.addresses.extend(bundle.files.into_values());
         Ok(())

@@ -1,4 +1,4 @@
-//! Entries of the effect ledger with their arguments, reasons and results, as one caller sees them.
+//! Queries of the effect ledger for one caller, with each call's arguments, reason and result.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
@@ -35,7 +35,8 @@ pub(super) async fn list(wall: &Wall, filter: CallFilter) -> Result<Vec<CallView
     Ok(views)
 }
 
-/// Returns the call with this call id or latest approval id. The error is the same for another tenant's call and for none.
+/// Returns the call with this call id or latest approval id. Another tenant's call gives the same error as a missing
+/// one.
 pub(super) async fn find(wall: &Wall, noun: &str, id: String) -> Result<VisibleCall, UserError> {
     let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
     let filter = CallFilter {
@@ -46,13 +47,13 @@ pub(super) async fn find(wall: &Wall, noun: &str, id: String) -> Result<VisibleC
     wall.calls(filter).await?.pop().ok_or(missing)
 }
 
-/// Returns a call as it is now.
+/// Reads the current state of a call.
 pub(super) async fn current(wall: &Wall, row: &CallRow) -> Result<CallView, UserError> {
     let call = find(wall, "effect", row.call_id.to_string()).await?;
     Ok(load(call).await?.0)
 }
 
-/// Reads the bodies of a call. Also returns their size, without the result's.
+/// Loads a call's blobs. Also returns their size in bytes, excluding the result.
 async fn load(call: VisibleCall) -> Result<(CallView, usize), UserError> {
     let bodies = call.bodies().await?;
     let whole = [

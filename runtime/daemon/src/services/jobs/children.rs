@@ -1,4 +1,5 @@
-//! Placing child jobs on nodes, and bringing their parents' orders to them. They take no job slot: each parent limits its own.
+//! Placement of child jobs on nodes, and delivery of their parents' orders. Children take no job slot, because each
+//! parent limits its own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +20,8 @@ use super::{JobService, Room, commands};
 const TOPIC: &str = "child order";
 
 impl JobService {
-    /// Makes this service the host of its node's children. The service holds the node, so the host must not keep it alive.
+    /// Registers this service as the host of its node's child jobs. The service owns the node, so the callback holds
+    /// only a weak reference.
     pub(super) fn host_children(&self) {
         let shared = Arc::downgrade(&self.shared);
         let tasks = self.tasks.downgrade();
@@ -32,7 +34,7 @@ impl JobService {
         }));
     }
 
-    /// Starts to handle the orders of parents on other nodes.
+    /// Starts handling orders from parents on other nodes.
     pub(super) fn serve_children(&self) {
         commands::on(self, TOPIC, |service, order| async move {
             service.apply_order(order).await
@@ -56,7 +58,7 @@ impl JobService {
             self.apply_order(order).await?;
         } else {
             match shared.cluster.ask(node, TOPIC, &order).await {
-                // The parent's node has all that the child needs.
+                // Fall back to the parent's node, which has everything that the child needs.
                 Err(_) if owner.is_none() => {
                     return self.apply_order(order).await.map(|()| self.name_of(here));
                 }
@@ -75,11 +77,11 @@ impl JobService {
             .unwrap_or_default()
     }
 
-    /// Returns the nodes that can run a child in turn.
+    /// Picks a node for a child job, round-robin among the nodes that can run it.
     async fn place(&self, order: &ChildOrder) -> Result<NodeId, UserError> {
         let shared = &self.shared;
         let mut needs = shared.needs(self.spec_of(order).await?).await?;
-        // A card may not list these, so the node checks them itself.
+        // A card may not list these, so the chosen node checks them itself.
         needs.retain(|need| {
             !["program:", "path:", "script:", "secret:", "price:"]
                 .iter()

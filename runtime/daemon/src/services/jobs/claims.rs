@@ -1,7 +1,7 @@
-//! The claim loop, through which a node starts every job that no caller starts: after a restart, a failover, a hand-over or a timer.
+//! The claim loop, which starts every job that no caller starts: after a restart, a failover, a hand-over or a timer.
 //!
-//! Wake times are times of the wall clock, since they outlive the process. So the clock is read each second; one long timer would be
-//! wrong after the clock was set, or after the machine has slept.
+//! Wake times are wall-clock times, because they outlive the process. The loop reads the clock every second, since one
+//! long timer would be wrong after a clock change or a suspend.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,16 +26,17 @@ mod pace;
 mod resuming;
 pub(super) mod stranded;
 
-/// The longest time between two passes of the loop, and between two polls of a database that works.
+/// The maximum interval between passes of the loop, and between polls of a healthy database.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The state of the loop.
+/// The state of a node's claim loop.
 pub(super) struct Claims {
     shared: Arc<Shared>,
     pace: Pace,
-    /// The tenants with a job limit that this node has met. The configuration cannot list them, because it has defaults.
+    /// The tenants with a job limit that this node has seen so far. The configuration cannot enumerate them, because a
+    /// limit may be a default.
     limited: BTreeSet<TenantId>,
-    /// The one slot for a suspect.
+    /// The node's single slot for a suspect.
     trial: Arc<Semaphore>,
     scene: Scene,
     /// The hour in which held jobs were last retried.
@@ -44,7 +45,6 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// Creates the loop of a node.
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self {
             pace: Pace::default(),
@@ -82,7 +82,7 @@ impl Claims {
         if (!cluster.is_shared() || cluster.is_leader()) && std::mem::replace(&mut self.hour, hour) != hour {
             self.runs.spawn(opening::wake_held(Arc::clone(&shared)));
         }
-        // A claim without a tenant's limit would take its queue out of order.
+        // A claim that lacks a tenant's limit would take jobs from its queue out of order.
         self.limited.extend(shared.admission.queues().into_keys());
         if !cluster.is_shared() {
             self.claim(Pool::Resumed, usize::MAX, shared.starts.offers())
@@ -140,7 +140,7 @@ impl Claims {
         self.claim(Pool::All, most, offers).await.map(drop)
     }
 
-    /// Claims at most this many jobs for a pool, starts them, and returns their number.
+    /// Claims up to `most` jobs for a pool, starts them, and returns their number.
     async fn claim(&mut self, pool: Pool, most: usize, offers: Resources) -> Result<usize, UserError> {
         let shared = Arc::clone(&self.shared);
         let free = shared.places.free(pool);
@@ -156,7 +156,7 @@ impl Claims {
         };
         let mut rows = shared.cluster.patient().claim(claim.clone()).await?;
         if rows.iter().any(is_new_suspect) {
-            // Whether a suspect has company can be seen only by a node that has all of them.
+            // Claim the remaining jobs too: only a node that has all of them can see whether there are other suspects.
             let jobs_max = free.saturating_sub(rows.len());
             let rest = shared.cluster.patient().claim(Claim {
                 jobs_max,
@@ -192,7 +192,7 @@ impl Claims {
         Ok(count)
     }
 
-    /// Returns the limits of tenants for a claim. Those that can get no place in this pool have the limit 0.
+    /// Returns each tenant's job limit for a claim. It is 0 for a tenant that cannot get a slot in this pool.
     fn limits(&self, pool: Pool) -> BTreeMap<TenantId, usize> {
         let jobs_max = |tenant: &TenantId| self.shared.admission.jobs_max(tenant);
         let limits = self
@@ -228,7 +228,7 @@ fn is_new_suspect(row: &Assignment) -> bool {
     row.deaths >= SUSPECT_DEATHS && !row.needs.contains(TRIAL)
 }
 
-/// Keeps the node's card current, also after a reload, until the node has stopped.
+/// Republishes the node's card when it changes, for example after a reload, until the node stops.
 pub(super) async fn keep_card(shared: Arc<Shared>) {
     while !shared.node.has_ended() {
         sleep(TICK).await;
@@ -240,7 +240,7 @@ pub(super) async fn keep_card(shared: Arc<Shared>) {
     }
 }
 
-/// Records the times in which the node's polls fail, until the node has stopped.
+/// Records the periods in which the node's polls fail, until the node stops.
 pub(super) async fn record_outages(shared: Arc<Shared>) {
     let mut polls = shared.cluster.polls();
     while !shared.node.has_ended() {

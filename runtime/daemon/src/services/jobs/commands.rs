@@ -1,4 +1,4 @@
-//! The requests that other nodes send to this one for their callers.
+//! Handlers for the requests that other nodes forward for their callers.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::routing::Router;
 use super::{JobService, peers, why};
 use crate::services::trail::Asked;
 
-/// Starts to handle them.
+/// Registers the handlers.
 pub(super) fn serve(service: &JobService) {
     for_callers(
         service,
@@ -71,7 +71,8 @@ pub(super) fn serve(service: &JobService) {
     });
 }
 
-/// Handles a topic whose requests name a caller. A refusal is a successful reply, so that the sender can tell it from no reply.
+/// Registers a handler whose requests name a caller. A rejection is sent as a successful reply, so that the sender can
+/// distinguish it from a lost reply.
 fn for_callers<Q, A, F>(
     service: &JobService,
     topic: &'static str,
@@ -87,7 +88,7 @@ fn for_callers<Q, A, F>(
     });
 }
 
-/// Handles a topic. The service holds the cluster, so the handler must not keep the service alive.
+/// Registers a handler for a topic. The service owns the cluster, so the handler holds only a weak reference to it.
 pub(super) fn on<Q, A, F>(
     service: &JobService,
     topic: &'static str,

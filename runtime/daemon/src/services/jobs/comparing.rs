@@ -1,4 +1,4 @@
-//! How two jobs differ: reads the journal of each once, frame by frame, and compares what it [keeps](sheet) of them.
+//! Comparison of two jobs: reads each journal once, frame by frame, and compares their [summaries](sheet).
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
@@ -14,12 +14,12 @@ use super::wall::{VisibleJob, Wall};
 
 mod sheet;
 
-/// Frames that are read at once.
+/// Number of frames in one read.
 const FRAMES_AT_ONCE: usize = 512;
 /// Maximum size of a result that is compared line by line.
 const RESULT_BYTES_MAX: usize = 256 * 1024;
 
-/// Compares two jobs of a caller. What belongs to two tenants is not compared, also for those who see both.
+/// Compares two of a caller's jobs. Jobs of different tenants are rejected, even if the caller can see both.
 pub(super) async fn compare(wall: &Wall, [from, to]: [JobId; 2]) -> Result<Comparison, UserError> {
     let jobs = [wall.row(from).await?, wall.row(to).await?];
     if jobs[0].tenant != jobs[1].tenant {
@@ -30,7 +30,7 @@ pub(super) async fn compare(wall: &Wall, [from, to]: [JobId; 2]) -> Result<Compa
     Ok(sheet::compared(jobs, &sheets))
 }
 
-/// What is compared of a job.
+/// Reads a job's journal and builds its summary.
 async fn sheet_of(wall: &Wall, job: &JobRow) -> Result<Sheet, UserError> {
     let visible = wall.pass(job.job_id).await?;
     let mut account = Account::new(job.job_id);
@@ -57,7 +57,7 @@ async fn sheet_of(wall: &Wall, job: &JobRow) -> Result<Sheet, UserError> {
     Ok(sheet)
 }
 
-/// Returns the lines of a result, JSON with one value on each; only its digest if it is large.
+/// Splits a result into lines, with JSON pretty-printed. A large result yields only its digest.
 fn lines_of(result: &Blob) -> Vec<String> {
     if result.bytes().len() > RESULT_BYTES_MAX {
         return vec![result.digest().to_string()];
@@ -70,7 +70,7 @@ fn lines_of(result: &Blob) -> Vec<String> {
     text.lines().map(|line| line.trim().to_owned()).collect()
 }
 
-/// The bundle of a job, as it is kept with it. One that is gone has no roles to compare.
+/// Loads a job's stored bundle. A missing one is treated as empty, with no roles to compare.
 async fn bundle_of(job: &VisibleJob, account: &Account) -> Result<Bundle, StoreError> {
     let Some(BundleRef::Kept { address, .. }) = account.bundle() else {
         return Ok(Bundle::default());

@@ -1,4 +1,4 @@
-//! Beginning, resuming and ending jobs, as one caller may: its permissions and the audit log.
+//! The [`JobControl`] implementation, which checks a caller's permissions and writes the audit log.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use anthill_supervisors::lead::machine::{CallAnswer, CallAnswerKind, JobRequest,
 use anthill_supervisors::metrics;
 use anthill_supervisors::watch::JobEnd;
 
-/// The control of a caller.
+/// One caller's handle for submitting and changing jobs.
 pub(super) struct Control(pub(super) Router);
 
 impl Control {
@@ -40,7 +40,7 @@ impl Control {
             .await
     }
 
-    /// A fork would run without the messages that have joined a turn.
+    /// Rejects forking a steered turn, because the fork would run without the messages that joined it.
     async fn reject_steered(&self, job_id: JobId) -> Result<(), UserError> {
         let job = self.0.acting.wall.pass(job_id).await?;
         let is_turn = job.spec().await?.is_some_and(|spec| spec.conversation.is_some());
@@ -60,12 +60,12 @@ impl Control {
         Ok(())
     }
 
-    /// Does what a person asks of a job, whether or not a lead works on it.
+    /// Delivers a person's request to a job, whether or not it is running.
     async fn request(&self, job_id: JobId, request: JobRequest) -> Result<(), UserError> {
         self.0.change(job_id, Change::Request(request)).await.map(drop)
     }
 
-    /// Logs a command, and makes its change.
+    /// Records a command in the audit log, and applies its change.
     async fn change(
         &self,
         command: &str,
@@ -74,14 +74,15 @@ impl Control {
     ) -> Result<Option<JobEnd>, UserError> {
         let Router { acting, tasks } = &self.0;
         let logging = self.record(command, job_id);
-        // A request may reach a running lead without a turn, and a change in a cluster may go to another node.
+        // Otherwise log first: a request may reach a running lead without the lock, and in a cluster the change may go
+        // to another node.
         if !acting.shared.cluster.is_shared() && !matches!(change, Change::Request(_)) {
             return acting.change(tasks, job_id, change, logging).await;
         }
         logging.await?.settled(self.0.change(job_id, change).await).await
     }
 
-    /// Records the caller's answer to a call in its job's journal, and returns the call as it is then.
+    /// Journals the caller's answer to a call, and returns the updated call.
     async fn answer_call(&self, call: &CallRow, kind: CallAnswerKind) -> Result<CallView, UserError> {
         let answer = CallAnswer {
             call_id: call.call_id,
@@ -92,12 +93,12 @@ impl Control {
         calls::current(&self.0.acting.wall, call).await
     }
 
-    /// Logs a command on a job. The journal records only who submitted the job and who answered it.
+    /// Records a command on a job in the audit log. The journal has only who submitted the job and who answered it.
     async fn record(&self, command: &str, job_id: JobId) -> Result<Asked, UserError> {
         self.record_on(command, &job_id.to_string(), job_id).await
     }
 
-    /// Logs a command on an object that belongs to a job.
+    /// Records a command on an object of a job in the audit log.
     async fn record_on(&self, command: &str, object: &str, job_id: JobId) -> Result<Asked, UserError> {
         let Some(control) = &self.0.acting.shared.control else {
             return Ok(Asked::default());
@@ -109,7 +110,7 @@ impl Control {
         Asked::record(Arc::clone(control), entry).await
     }
 
-    /// The last attempt of a task, as the caller can see it.
+    /// Returns the number of a task's latest attempt, or 0 if the job has no such task.
     async fn attempt_of(&self, job_id: JobId, task_id: TaskId) -> Result<u32, UserError> {
         let tasks = self.0.acting.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
         let task = tasks.iter().find(|task| task.task_id == task_id);
@@ -274,7 +275,7 @@ impl JobControl for Control {
     }
 }
 
-/// The error for a caller that lacks a permission.
+/// Returns the error for a caller that lacks a permission.
 fn lacks(caller: &Caller, permission: &str) -> UserError {
     let message = format!(
         "this request requires {permission}, which {} does not have; an admin creates such a key with \

@@ -1,4 +1,4 @@
-//! Jobs that repeat another one: a fork that a caller asks for, and the shadow that a rollout takes of a new job.
+//! Jobs that repeat another job: forks, which callers request, and shadows, which rollouts start for new jobs.
 
 use std::sync::Arc;
 
@@ -53,7 +53,8 @@ impl Acting {
             .await
     }
 
-    /// Starts a live fork unless another one may still write. Owning the parent meanwhile keeps other nodes from doing the same.
+    /// Starts a live fork unless another live fork may still write. Owns the parent meanwhile, so that other nodes
+    /// cannot start one too.
     async fn start_live(
         &self,
         parent: &JobRow,
@@ -174,7 +175,7 @@ impl Acting {
             .await?
     }
 
-    /// Starts a job that is admitted.
+    /// Starts a job that has passed admission.
     async fn start(&self, job_id: JobId, spec: JobSpec, provenance: Provenance) -> Result<Begun, UserError> {
         let shared = &self.shared;
         let room = shared.room(&self.caller, &spec.tenant)?;
@@ -185,7 +186,7 @@ impl Acting {
         self.keep(job_id, room, started.map(Some)).await
     }
 
-    /// Runs the shadow of a job that has just started, if its rollout wants one. Live jobs keep half of the slots to themselves.
+    /// Runs the shadow of a newly started job, if its rollout samples it. Half of the slots are reserved for live jobs.
     pub(super) async fn shadow(&self, rollouts: &Rollouts, live: JobId, spec: JobSpec) {
         let places = &self.shared.places;
         let most = self.shared.admission.jobs_max(&spec.tenant);
@@ -244,7 +245,7 @@ fn may_repeat(job_id: JobId) -> UserError {
     UserError::new(&codes::REQUEST_INVALID, message)
 }
 
-/// Whether a rejection may be due to a version of a bundle, and not to the state of the node.
+/// Whether a rejection may be caused by the bundle's version rather than by the node's state.
 fn is_of_bundle(problem: &UserError) -> bool {
     ![
         &codes::SERVER_BUSY,

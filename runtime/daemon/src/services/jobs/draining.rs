@@ -1,4 +1,5 @@
-//! Emptying a node. Each job is released as soon as it has paused, so that another node of the cluster continues it at once.
+//! Draining a node. Each job is released as soon as it pauses, so that another node of the cluster can resume it
+//! immediately.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,8 +19,9 @@ use super::{JobService, Shared, commands, peers};
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl JobService {
-    /// Starts no more jobs, lets model and tool calls in flight finish for this long, and then pauses what still runs. Returns how
-    /// each run ended. Reads continue. Other nodes, or the next daemon, resume the paused jobs.
+    /// Stops starting jobs, waits up to `patience` for model and tool calls in flight, and then pauses the remaining
+    /// jobs. Returns how each run ended. Reads are still served. Other nodes, or the next daemon, resume the paused
+    /// jobs.
     pub async fn drain(&self, patience: Duration) -> Vec<(JobId, JobEnd)> {
         let shared = &self.shared;
         shared.is_serving.store(false, Ordering::SeqCst);
@@ -48,17 +50,18 @@ impl JobService {
         handing.await
     }
 
-    /// Whether the node starts no more jobs.
+    /// Whether the node has stopped starting jobs.
     pub fn is_drained(&self) -> bool {
         self.shared.places.is_closed()
     }
 
-    /// Makes a service that is not open yet start no jobs, because its predecessor was drained.
+    /// Prevents a service that is not yet open from starting jobs, because its predecessor was drained.
     pub fn stay_drained(&self) {
         self.shared.places.close();
     }
 
-    /// Lets any node of the cluster ask for [`Self::hand_over`], with the patience that is configured by then.
+    /// Registers the handler through which any node can request [`Self::hand_over`]. `patience` is called for each
+    /// request, so it reflects the current configuration.
     pub fn serve_drain(&self, patience: impl Fn() -> Duration + Send + Sync + 'static) {
         commands::on(self, peers::DRAIN, move |service, ()| {
             let patience = patience();

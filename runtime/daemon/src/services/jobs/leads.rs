@@ -1,4 +1,4 @@
-//! Which jobs have a lead, as far as it can be known from here.
+//! Job liveness: determines which jobs have a lead, from the information available to this process.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,42 +15,43 @@ use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, Store, Store
 use super::Shared;
 use anthill_supervisors::watch::{JobEnd, JobWatch};
 
-/// How often a job of another process is asked for news.
+/// The poll interval for a job that another process runs.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// How many such looks there are for each one at whether it still runs, which costs a walk over its journal.
+/// The number of polls per check that the job is still running, which costs a scan of its journal.
 const LOOKS_PER_STATUS: u32 = 10;
 
-/// The first wait for news of a job on another node. It doubles while the job is quiet.
+/// The initial poll interval for a job on another node. It doubles while the job has no new frames.
 const REMOTE_WAIT: Duration = Duration::from_millis(25);
 
-/// How often it doubles.
+/// Maximum number of times that [`REMOTE_WAIT`] doubles.
 const REMOTE_DOUBLINGS: u32 = 4;
 
-/// Running jobs that are read at once.
+/// Number of running jobs in one read.
 const PAGE_ROWS: usize = 1000;
 
-/// Who leads jobs.
+/// The process in which the jobs' leads run.
 pub(super) enum Leads {
     /// The node of this process, and the other nodes of its cluster.
     Own(Arc<Shared>),
-    /// Another process, if this says that one holds the data directory. It carries out one job: any other one that says
-    /// that it runs lost its process before it could say how it ended. The clock is that of this process.
+    /// Another process, if the callback reports that one holds the data directory. That process runs a single job, so
+    /// any other job that is marked as running lost its process before it could record its end. The clock is this
+    /// process's.
     Other(Arc<dyn Fn() -> bool + Send + Sync>, Arc<dyn Clock>),
 }
 
-/// What comes behind everything that is recorded of a job.
+/// The result of waiting at the end of a job's journal.
 pub(super) enum Following {
-    /// A run in this process, which tells all of it.
+    /// The job runs in this process, and the watch yields all further updates.
     Run(JobWatch),
-    /// There may be something by now.
+    /// New frames may have been written.
     More,
-    /// Nothing, unless the job is resumed.
+    /// Nothing follows unless the job is resumed.
     Nothing,
 }
 
 impl Leads {
-    /// Jobs with what is known of their leads.
+    /// Annotates jobs with whether each has a lead or is queued.
     pub(super) async fn views(
         &self,
         store: &dyn Store,
@@ -88,7 +89,7 @@ impl Leads {
         Ok(rows.into_iter().map(view).collect())
     }
 
-    /// The run of a job in this process, from a frame on, where one is under way.
+    /// Watches a job from `from_seq`, if it is running in this process.
     pub(super) fn run(&self, job_id: JobId, from_seq: u64) -> Option<JobWatch> {
         match self {
             Self::Own(shared) => shared.node.watch(job_id, from_seq),
@@ -96,8 +97,8 @@ impl Leads {
         }
     }
 
-    /// The tenant of a job that has a run in this process. The store knows that of every job, but would first take in all that
-    /// a run has just written.
+    /// Returns the tenant of a job that runs in this process. The store has every job's tenant, but would first apply
+    /// all the frames that the run has just written.
     pub(super) fn tenant(&self, job_id: JobId) -> Option<TenantId> {
         match self {
             Self::Own(shared) => shared.node.tenant_of(job_id),
@@ -105,30 +106,31 @@ impl Leads {
         }
     }
 
-    /// How the last run of a job ended, where its journal does not tell it.
+    /// Returns the end of a job's last run, if its journal does not record it.
     pub(super) fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
         match self {
-            // A cluster retries such a job, and in the end records the problem.
+            // A cluster retries such a job, and eventually records the problem.
             Self::Own(shared) if !shared.cluster.is_shared() => shared.node.untold_end(job_id),
             _ => None,
         }
     }
 
-    /// Whether the cluster continues a job whose run on this node has ended like this.
+    /// Whether the cluster resumes a job whose run on this node ended with `end`.
     pub(super) fn continues_after(&self, end: &JobEnd) -> bool {
         let is_cut_short = end.problem.is_some() || end.reason == Some(ReasonCode::Interrupted);
         is_cut_short && matches!(self, Self::Own(shared) if shared.cluster.is_shared())
     }
 
-    /// Whether this is a node of a cluster that is shutting down or has lost its lease, so that watchers should ask another.
+    /// Whether this is a cluster node that is shutting down or has lost its lease, so that watchers should switch to
+    /// another.
     pub(super) fn is_leaving(&self) -> bool {
         let Self::Own(shared) = self else { return false };
         let is_over = !shared.is_serving.load(Ordering::SeqCst) || shared.node.has_ended();
         shared.cluster.is_shared() && (is_over || shared.cluster.is_lost())
     }
 
-    /// Waits for what comes behind the last frame of a job; `next_seq` is the number of the next one, and `looks` says how
-    /// often that was asked before.
+    /// Waits at the end of a job's journal. `next_seq` is the next frame's sequence number, and `looks` is the number
+    /// of earlier polls.
     pub(super) async fn following(
         &self,
         store: &dyn Store,
@@ -151,7 +153,7 @@ impl Leads {
     }
 }
 
-/// Returns the rows of those of these jobs that a node owns or is about to claim.
+/// Returns the assignments of the given jobs that a node owns or is about to claim.
 pub(super) async fn active(shared: &Shared, jobs: Vec<JobId>) -> Result<Vec<Assignment>, StoreError> {
     let is_claimed = shared.cluster.is_shared() || shared.is_serving.load(Ordering::SeqCst);
     if jobs.is_empty() || !is_claimed {
@@ -163,7 +165,7 @@ pub(super) async fn active(shared: &Shared, jobs: Vec<JobId>) -> Result<Vec<Assi
     Ok(rows)
 }
 
-/// Returns the rows of those of these jobs that run or are about to.
+/// Returns the assignments of the given jobs that are running or about to run.
 async fn active_among(shared: &Shared, jobs: &[JobRow]) -> Result<Vec<Assignment>, StoreError> {
     let (here, others): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| shared.node.is_leading(job.job_id));
     // A job keeps its owner for a moment after it has ended or paused for a person.
@@ -181,7 +183,7 @@ async fn active_among(shared: &Shared, jobs: &[JobRow]) -> Result<Vec<Assignment
     Ok(here.chain(active).collect())
 }
 
-/// Waits for what follows the last frame of a job that this daemon or its cluster may run.
+/// Waits at the end of the journal of a job that this daemon or its cluster may run.
 async fn following(
     shared: &Shared,
     job_id: JobId,
@@ -206,8 +208,8 @@ async fn following(
     }
 }
 
-/// The job that another process works on. It may have been submitted long before the others, and resumed, so every page is
-/// looked through.
+/// Returns the job that another process is running: the most recently updated running job, or its parent. All pages are
+/// searched, because it may be an old job that was resumed.
 async fn newest_running(store: &dyn Store) -> Result<Option<JobId>, StoreError> {
     let mut filter = JobFilter {
         state: Some(JobStatus::Running),

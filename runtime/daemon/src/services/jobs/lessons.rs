@@ -1,4 +1,4 @@
-//! Finds the lessons that a job and its child jobs have learned and used.
+//! Query for the lessons that a job and its child jobs learned and used.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use anthill_contracts::knowledge::usage::JobLessons;
 use super::leads::Leads;
 use super::wall::Wall;
 
-/// The frames that are read at once, and for one answer.
+/// Number of frames in one read. One response reads at most [`FRAMES_MAX`].
 const PAGE_FRAMES: usize = 512;
 const FRAMES_MAX: usize = 32 * PAGE_FRAMES;
 
@@ -31,7 +31,7 @@ pub(super) async fn of_job(wall: &Wall, root: JobId) -> Result<JobLessons, UserE
     };
     let (jobs, is_partial) = read_events(wall, root, note).await?;
     let knowledge = shared.node.knowledge();
-    // Other nodes may have run its children.
+    // Other nodes may have run the job's children.
     knowledge.catch_up().await?;
     let mut lessons = knowledge.lessons_of(jobs, used).await?;
     lessons.partial = is_partial;

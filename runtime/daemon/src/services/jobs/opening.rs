@@ -1,5 +1,5 @@
-//! Finding the open jobs that should run again, and making them due: at the start of a single daemon, when a hold is lifted, and
-//! when a provider is resumed. The claim loop runs them.
+//! Wake-up of open jobs: finds the jobs that should run again and makes them due, for the claim loop to run. This
+//! happens when a single daemon starts, a hold is released, or a provider is resumed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,19 +18,20 @@ use tracing::warn;
 use super::Shared;
 use super::ownership::{Held, is_abandoned};
 
-/// Jobs that are read at once. A store with a damaged journal looks through all jobs for each page, so pages are large.
+/// Number of jobs in one read. It is large because a store with a corrupt journal scans all jobs for each page.
 const PAGE_ROWS: usize = 10_000;
 
-/// Jobs that are made due at once.
+/// Maximum number of jobs that are woken concurrently.
 const WAKES_AT_ONCE: usize = 32;
 
-/// A job that is open.
+/// A job that has not ended.
 pub(super) struct Open {
     pub(super) job_id: JobId,
     pub(super) tenant: TenantId,
-    /// How much of it is [done].
+    /// The job's [`done`] counter.
     pub(super) done: u64,
-    /// At how many deaths of the daemon in a row it ran and did not get on; `None` where other jobs are suspected of them.
+    /// The number of consecutive daemon crashes during which the job ran without progress. `None` if other jobs are
+    /// suspected of causing them.
     pub(super) deaths: Option<u32>,
 }
 
@@ -45,13 +46,13 @@ impl Open {
     }
 }
 
-/// How much of a job is done, as a number that rises whenever the job gets on.
+/// Returns a counter that increases whenever the job makes progress.
 pub(super) const fn done(row: &JobRow) -> u64 {
     row.spent.steps + row.tasks_succeeded
 }
 
-/// Returns the jobs that a single daemon resumes at its start, the oldest first, and the rows of all jobs that have a wake time.
-/// It pauses those that it will not resume.
+/// Returns the jobs that a single daemon resumes at startup, oldest first, and the assignments of all jobs that have a
+/// wake time. Pauses abandoned jobs, which it will not resume.
 pub(super) async fn left_open(
     shared: &Shared,
 ) -> Result<(Vec<Open>, BTreeMap<JobId, Assignment>), StoreError> {
@@ -76,7 +77,7 @@ pub(super) async fn left_open(
     Ok((due, rows))
 }
 
-/// Stores the rows of a single daemon's jobs, before it serves callers.
+/// Stores the assignments of a single daemon's jobs, before it serves callers.
 pub(super) async fn seed(shared: &Shared, rows: Vec<Assignment>) -> Result<(), UserError> {
     for row in &rows {
         shared.acquire(row.job_id, &row.tenant).await?;
@@ -85,7 +86,7 @@ pub(super) async fn seed(shared: &Shared, rows: Vec<Assignment>) -> Result<(), U
     Ok(cluster.patient().assign(cluster.node_id(), rows).await?)
 }
 
-/// The jobs that have not ended for which this is so, the oldest first.
+/// Returns the open jobs that match `is_wanted`, oldest first.
 pub(super) async fn find_open(
     store: &dyn Store,
     is_wanted: impl FnMut(&JobRow) -> bool + Send,
@@ -93,9 +94,10 @@ pub(super) async fn find_open(
     find(store, &[JobStatus::Running, JobStatus::Paused], is_wanted).await
 }
 
-/// Makes the jobs due that have paused over held work or a used-up budget, except those that would only do so again.
+/// Makes due the jobs that were paused by a hold or an exhausted budget, unless they would only pause again.
 pub(super) async fn wake_held(shared: Arc<Shared>) {
-    // Before the look at the store: a job that pauses behind that look has missed it, and sees so.
+    // Increment before reading the store. A job that pauses after the read is missed, and detects that from the
+    // counter.
     shared.liftings.fetch_add(1, Ordering::SeqCst);
     let is_due = |job: &JobRow| {
         shared
@@ -106,7 +108,7 @@ pub(super) async fn wake_held(shared: Arc<Shared>) {
     loop {
         match find(&*shared.store, &[JobStatus::Paused], is_free).await {
             Ok(jobs) => {
-                // The cause of a failed run may have been fixed with the same reload.
+                // The reload that triggered this may also have fixed the cause of a failed run.
                 for job in &jobs {
                     shared.ownership.forgive(job.job_id);
                 }
@@ -120,7 +122,7 @@ pub(super) async fn wake_held(shared: Arc<Shared>) {
     }
 }
 
-/// The jobs of a caller that have paused over a provider that failed.
+/// Returns the caller's jobs that paused because `provider` failed.
 pub(super) async fn stopped_by(
     shared: &Shared,
     provider: &str,
@@ -132,8 +134,8 @@ pub(super) async fn stopped_by(
     find(&*shared.store, &[JobStatus::Paused], is_its).await
 }
 
-/// Gives jobs the wake time that follows from their journals. Those that are still paused over `provider` are queued first.
-/// A job that another node owns is left to that node.
+/// Recomputes the wake times of jobs from their journals. Jobs that are still paused because of `provider` are requeued
+/// first. A job that another node owns is left to that node.
 pub(super) async fn wake(shared: &Shared, jobs: Vec<Open>, provider: Option<&str>) {
     let waking =
         stream::iter(jobs).for_each_concurrent(WAKES_AT_ONCE, |Open { job_id, tenant, .. }| async move {
@@ -154,7 +156,7 @@ pub(super) async fn wake(shared: &Shared, jobs: Vec<Open>, provider: Option<&str
     waking.await;
 }
 
-/// The jobs in some states for which this is so, the oldest first.
+/// Returns the jobs in `states` that match `is_wanted`, oldest first.
 async fn find(
     store: &dyn Store,
     states: &[JobStatus],
@@ -174,7 +176,7 @@ async fn find(
             found.extend(page.iter().filter(|job| is_wanted(job)).map(Open::of));
         }
     }
-    // An id begins with the time at which it was made.
+    // An id starts with its creation time.
     found.sort_unstable_by_key(|job| job.job_id);
     Ok(found)
 }

@@ -1,7 +1,8 @@
-//! Acquiring a job before a write to it, and releasing it with its wake time.
+//! Job ownership: a node acquires a job before writing to it, and releases it with its wake time.
 //!
-//! Every function here that takes a job expects the caller to hold the job's turn, so a release never undoes a later acquisition
-//! by the same node. The writes are patient: they are repeated until their outcome is known, so a lost reply strands no job.
+//! Every function here that takes a job expects the caller to hold the job's lock, so that a release never undoes a
+//! later acquisition by the same node. Writes use the patient database handle, which retries until the outcome is
+//! known, so a lost reply cannot strand a job.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,36 +22,37 @@ use tracing::warn;
 
 use super::{CANNOT_RUN, Shared};
 
-/// How often a node of a cluster fails to run a job before it sets the job aside.
+/// The number of failed runs after which a cluster node quarantines a job.
 const FAILURES_MAX: u32 = 3;
 
-/// The wait before a job that failed to run is offered to the cluster again.
+/// The delay before a job that failed to run is offered to the cluster again.
 const FAILURE_WAIT: Duration = Duration::from_secs(1);
 
-/// The wait before a full tenant is tried again: a caller may see the end of a job just before that job is released.
+/// The delay before retrying a tenant that is at its limit. A caller may see a job end just before that job is
+/// released.
 const RELEASE_WAIT: Duration = Duration::from_millis(100);
 
-/// The treatment of a job that is paused by a hold or a tenant's budget.
+/// Determines whether a job that was paused by a hold or a tenant's budget is due when it is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Held {
-    /// It has just met its obstacle, and waits.
+    /// The job has just been blocked, and waits.
     Waits,
-    /// It is due unless it would only pause again.
+    /// The job is due unless it would only pause again.
     MayResume,
 }
 
 /// The bookkeeping of a node's acquisitions and releases.
 #[derive(Default)]
 pub(super) struct Ownership {
-    /// Rows that wait for the next write.
+    /// Assignments that are waiting for the next write.
     pending: Mutex<Vec<Assignment>>,
     writing: tokio::sync::Mutex<()>,
-    /// The number of runs in a row that failed on this node for a reason that the journal does not record.
+    /// Each job's number of consecutive runs that failed on this node for a reason that its journal does not record.
     failures: Mutex<BTreeMap<JobId, u32>>,
 }
 
 impl Ownership {
-    /// Forgets the failed runs of a job.
+    /// Resets a job's count of failed runs.
     pub(super) fn forgive(&self, job_id: JobId) {
         lock(&self.failures).remove(&job_id);
     }
@@ -62,9 +64,9 @@ impl Shared {
         self.acquire_within(job_id, tenant, None).await
     }
 
-    /// Acquires a job in order to run it, within its tenant's limit over all nodes.
+    /// Acquires a job in order to run it, enforcing its tenant's limit across all nodes.
     pub(super) async fn acquire_to_run(&self, job_id: JobId, tenant: &TenantId) -> Result<(), UserError> {
-        // The places of a single daemon enforce the limit already.
+        // A single daemon's slots already enforce the limit.
         let most = self
             .admission
             .jobs_max(tenant)
@@ -100,7 +102,7 @@ impl Shared {
         }
     }
 
-    /// Releases a job with the wake time that follows from its journal, unless it is running here.
+    /// Releases a job with the wake time computed from its journal. Does nothing if the job is running here.
     pub(super) async fn release(&self, job_id: JobId, tenant: &TenantId, held: Held) {
         if self.node.is_leading(job_id) {
             return;
@@ -109,20 +111,21 @@ impl Shared {
         released.wake_at = match self.node.row(job_id).await {
             Ok(row) => self.wake_of(&row, held),
             Err(problem) if problem.code == &codes::JOB_NOT_FOUND => None,
-            // The node that claims it reports the problem.
+            // Make the job due, so that the node that claims it reports the problem.
             Err(_) => Some(self.clock.now()),
         };
         if self.has_given_up(job_id) {
             released.wake_at = None;
         }
         if released.wake_at.is_some() {
-            // Without them the first node to claim the job works them out.
+            // If this fails, the first node to claim the job computes its needs.
             released.needs = self.needs_of(job_id).await.unwrap_or_default();
         }
         self.assign(released).await;
     }
 
-    /// Stores the row of a job that this node owns. Rows that arrive during a write share the next one.
+    /// Stores the assignment of a job that this node owns. Assignments that arrive during a write are batched into the
+    /// next one.
     pub(super) async fn assign(&self, row: Assignment) {
         lock(&self.ownership.pending).push(row);
         let writing = self.ownership.writing.lock().await;
@@ -131,7 +134,7 @@ impl Shared {
             return;
         }
         let wakes = rows.iter().any(|row| row.wake_at.is_some());
-        // The jobs of a node that has departed are due anyway.
+        // Stop retrying if this node has left the cluster, because its jobs are then due anyway.
         while let Err(problem) = self
             .cluster
             .patient()
@@ -151,10 +154,10 @@ impl Shared {
         self.claiming.notify_one();
     }
 
-    /// Releases a job whose run failed for a reason that its journal does not record, and takes its turn to do so.
+    /// Releases a job whose run failed for a reason that its journal does not record. Takes the job's lock itself.
     ///
-    /// A single daemon leaves the job to a person or to its next start. A cluster has no such start, and its other nodes cannot
-    /// see the problem: it retries the job, and in the end records the problem by setting the job aside.
+    /// A single daemon leaves the job to a person or to its next start. A cluster has no such start, and its other
+    /// nodes cannot see the problem, so it retries the job and eventually records the problem by quarantining it.
     pub(super) async fn release_failed(&self, job_id: JobId, tenant: &TenantId, problem: &UserError) {
         let is_shared = self.cluster.is_shared();
         let passing = [
@@ -244,7 +247,7 @@ impl Shared {
         metrics::job_left();
     }
 
-    /// Pauses an owned job for which [`is_abandoned`] holds, so that it no longer looks as if it were running.
+    /// Pauses an owned job for which [`is_abandoned`] is true, so that it no longer appears to be running.
     pub(super) async fn pause_abandoned(&self, job_id: JobId) {
         let why = "its process died, and the daemon does not resume a job that was started without it";
         if let Err(problem) = self.node.interrupt(job_id, why).await {
@@ -276,7 +279,7 @@ impl Shared {
         lock(&self.ownership.failures).get(&job_id) >= Some(&most)
     }
 
-    /// Returns the resources that a stored job needs; none on a single daemon.
+    /// Returns the resources that a stored job needs. The set is empty on a single daemon.
     pub(super) async fn needs_of(&self, job_id: JobId) -> Result<Resources, UserError> {
         if !self.cluster.is_shared() {
             return Ok(Resources::new());
@@ -293,14 +296,14 @@ impl Shared {
             .ask_admission(move |admission| admission.needs(&spec))
             .await?;
         let is_secret = |need: &String| need.starts_with("secret:");
-        // A node of the previous version meets no such need.
+        // Nodes of the previous version can never meet a need for a secret.
         if needs.iter().any(is_secret) && !self.cluster.has_format(LABELS_FORMAT).await? {
             needs.retain(|need| !is_secret(need));
         }
         Ok(needs)
     }
 
-    /// Returns those of these needs that this node does not meet.
+    /// Returns the subset of `needs` that this node does not meet.
     pub(super) async fn unmet(&self, needs: &Resources) -> Result<Resources, UserError> {
         if needs.is_empty() {
             return Ok(Resources::new());
@@ -310,7 +313,7 @@ impl Shared {
     }
 }
 
-/// Returns the error for a tenant that runs as many jobs as it may.
+/// Returns the error for a tenant that is at its limit of concurrent jobs.
 pub(super) fn tenant_full(tenant: &TenantId, jobs_max: Option<usize>) -> UserError {
     let most = jobs_max.unwrap_or_default();
     let message = format!("tenant `{tenant}` has reached its limit of concurrent jobs: {most}");
@@ -322,7 +325,7 @@ pub(super) fn is_abandoned(job: &JobRow) -> bool {
     job.status == JobStatus::Running && job.submitter.is_none()
 }
 
-/// Whether a daemon resumes a job by itself: its process stopped, it was held, or its wait is over.
+/// Whether a daemon resumes a job automatically: its process stopped, it was held, or its wait is over.
 fn goes_on(job: &JobRow, now: Timestamp) -> bool {
     let is_due = match job.status {
         JobStatus::Running => true,

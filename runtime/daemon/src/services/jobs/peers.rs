@@ -1,4 +1,5 @@
-//! The other nodes of a cluster, as the job service sees them: their cards, and requests that are sent to them for a caller.
+//! The job service's access to the other nodes of a cluster: their cards, and the requests that it forwards to them for
+//! a caller.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -22,13 +23,13 @@ pub(super) const CHANGE: &str = "job change";
 pub(super) const WHY: &str = "job why";
 /// The topic of a subscription to live text.
 pub(super) const LIVE: &str = "job live";
-/// The topic that asks a node which of a job's needs it does not meet.
+/// The topic of a query for the needs that a node does not meet.
 pub(super) const UNMET: &str = "job unmet";
 /// The topic of `node drain`.
 pub(super) const DRAIN: &str = "drain";
-/// Returns a node's supervision tree.
+/// The topic of a query for a node's supervision tree.
 pub(super) const TREE: &str = "actor tree";
-/// Crashes an actor.
+/// The topic of a request to crash an actor.
 pub(super) const CRASH: &str = "actor crash";
 
 /// The outcome of a request to another node.
@@ -40,7 +41,7 @@ pub(super) enum Forwarded<A> {
 }
 
 impl<A> Forwarded<A> {
-    /// Returns the reply, or the reason why there is none.
+    /// Returns the reply, or the error that prevented one.
     pub(super) fn into_result(self) -> Result<A, UserError> {
         match self {
             Self::Replied(reply) => reply,
@@ -50,7 +51,7 @@ impl<A> Forwarded<A> {
 }
 
 impl Shared {
-    /// Has another node do something for a caller. That node checks the tenant, and writes nothing to the audit log.
+    /// Forwards a caller's request to another node. That node checks the tenant, but does not write to the audit log.
     pub(super) async fn forward<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -87,7 +88,7 @@ impl Shared {
         nodes.into_iter().map(|node| node.node_id).collect()
     }
 
-    /// Returns the other nodes that accept jobs and list these resources, the least loaded first.
+    /// Returns the other nodes that accept jobs and advertise these resources, the least loaded first.
     pub(super) fn peers_with(&self, needs: &Resources) -> Vec<NodeId> {
         let cards = self.cluster.cards();
         let mut nodes = self.accepting_nodes();
@@ -96,7 +97,8 @@ impl Shared {
         nodes
     }
 
-    /// Returns the needs for which no node that accepts jobs is known to qualify: those that no node has, or else all of them.
+    /// Returns an empty set if some node that accepts jobs is known to meet all `needs`. Otherwise returns the needs
+    /// that no such node has, or all of them if they are only missing in combination.
     pub(super) async fn lacking(&self, needs: &Resources) -> Result<Resources, UserError> {
         let unmet = if self.places.is_closed() {
             needs.clone()
@@ -115,7 +117,7 @@ impl Shared {
         })
     }
 
-    /// Whether some node, which may be draining, lists each of these needs.
+    /// Whether each of these needs is advertised by some node, even a draining one.
     pub(super) fn are_listed(&self, needs: &Resources) -> bool {
         let cards = self.cluster.cards();
         needs
@@ -135,7 +137,7 @@ impl Shared {
     }
 }
 
-/// Lists needs for a person. Paths of a machine are shown only to its owner.
+/// Formats needs for an error message. A machine's paths are shown only to its owner.
 pub(super) fn in_words(needs: &Resources, caller: &Caller) -> String {
     let shown = |need: &String| match need.split_once(':') {
         Some((kind, name)) if name.starts_with('/') && !caller.is_owner => format!("a {kind} of the machine"),
@@ -144,7 +146,7 @@ pub(super) fn in_words(needs: &Resources, caller: &Caller) -> String {
     needs.iter().map(shown).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the error for a job that needs these resources.
+/// Returns the error for a job whose needs no node meets.
 pub(super) fn no_node(needs: &Resources, caller: &Caller) -> UserError {
     let message = format!("no node that accepts jobs has {}", in_words(needs, caller));
     UserError::new(&codes::NO_NODE, message)

@@ -1,14 +1,14 @@
 //! The job slots of a node, counted by tenant and by pool.
 //!
-//! A job has its place from before its run starts until it ends. Counting the jobs that have a lead would not do: two that start at
-//! once would each find room.
+//! A job holds its slot from before its run starts until the run ends. Counting the jobs that have a lead would be a
+//! race: two jobs that start at once could both see the last free slot.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::id::TenantId;
 
-/// Jobs that a tenant may have for each place that it leaves free.
+/// The number of jobs that a tenant may run for each slot that it leaves free.
 const JOBS_PER_FREE_PLACE: usize = 8;
 
 /// The share of the slots that a job may use.
@@ -16,16 +16,16 @@ const JOBS_PER_FREE_PLACE: usize = 8;
 pub(super) enum Pool {
     /// Every slot.
     All,
-    /// Half of them, for the jobs that a single daemon resumes by itself, so that new jobs find room.
+    /// Half of the slots, for the jobs that a single daemon resumes automatically. This leaves capacity for new jobs.
     Resumed,
-    /// An eighth more, for tenants without a running job, because the other slots may be held for days.
+    /// A further eighth, for tenants without a running job, because the other slots may be held for days.
     Spare,
 }
 
-/// The reason why a job gets no place.
+/// The reason why a job gets no slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Full {
-    /// Its tenant is at its limit.
+    /// The job's tenant is at its limit.
     Tenant,
     /// The node is draining.
     Closed,
@@ -33,7 +33,7 @@ pub(super) enum Full {
     Node,
 }
 
-/// The slots of a node.
+/// The job slots of a node.
 pub(super) struct Places(Mutex<Slots>);
 
 #[derive(Default)]
@@ -44,13 +44,12 @@ struct Slots {
     by_pool: [usize; 3],
 }
 
-/// The place of a job, until it is dropped.
+/// One job's slot, which is freed on drop.
 pub(super) struct Place {
     places: Arc<Places>,
     pool: Pool,
-    /// The job's tenant.
     pub(super) tenant: TenantId,
-    /// How many jobs the tenant has with this one.
+    /// The number of slots that the tenant held once this one was taken, including it.
     pub(super) number: usize,
 }
 
@@ -68,14 +67,14 @@ impl Slots {
 }
 
 impl Places {
-    /// Creates this many slots, at least one.
+    /// Creates `jobs_max` slots, but at least one.
     pub(super) fn new(jobs_max: usize) -> Self {
         let places = Self(Mutex::default());
         places.set_jobs_max(jobs_max);
         places
     }
 
-    /// Changes the number of slots. Jobs above it keep their places.
+    /// Changes the number of slots. Jobs above the new limit keep theirs.
     pub(super) fn set_jobs_max(&self, jobs_max: usize) {
         self.slots().jobs_max = jobs_max.max(1);
     }
@@ -85,7 +84,7 @@ impl Places {
         self.slots().jobs_max
     }
 
-    /// Takes a place for a tenant that may have this many.
+    /// Takes a slot for a tenant, unless it already holds `tenant_jobs_max`.
     pub(super) fn take(
         self: &Arc<Self>,
         pool: Pool,
@@ -111,12 +110,12 @@ impl Places {
         })
     }
 
-    /// Returns the number of free places in a pool.
+    /// Returns the number of free slots in a pool.
     pub(super) fn free(&self, pool: Pool) -> usize {
         self.slots().free(pool)
     }
 
-    /// Gives out no more places.
+    /// Stops granting slots.
     pub(super) fn close(&self) {
         self.slots().is_closed = true;
     }
@@ -126,12 +125,12 @@ impl Places {
         self.slots().is_closed
     }
 
-    /// Returns the number of places that each tenant has.
+    /// Returns the number of slots that each tenant holds.
     pub(super) fn counts(&self) -> BTreeMap<TenantId, usize> {
         self.slots().by_tenant.clone()
     }
 
-    /// Returns the number of places that are taken.
+    /// Returns the number of slots in use.
     pub(super) fn taken(&self) -> usize {
         self.slots().by_pool.iter().sum()
     }
@@ -141,8 +140,9 @@ impl Places {
     }
 }
 
-/// Whether a tenant that would have this many jobs leaves enough places free for others. However much some ask for, one that
-/// has no job finds room for its first; a fixed share for each tenant would stand empty most of the time.
+/// Whether a tenant with `jobs` jobs leaves enough free slots for others. However busy other tenants are, a tenant
+/// without a job gets a slot for its first. Fixed per-tenant shares are not used, because they would be idle most of
+/// the time.
 pub(super) const fn leaves_room(jobs: usize, free: usize) -> bool {
     jobs <= 1 || jobs <= free.saturating_mul(JOBS_PER_FREE_PLACE)
 }

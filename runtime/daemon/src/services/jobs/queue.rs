@@ -1,5 +1,5 @@
-//! The queues of tenants. A queued job is stored and due, but has no owner, so the claim loop starts it like a job whose node has
-//! stopped: the oldest first, and within its tenant's limit.
+//! Per-tenant job queues. A queued job is stored and due but has no owner, so the claim loop starts it like a job whose
+//! node has stopped: oldest first, and within its tenant's limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ struct QueueLimits {
 }
 
 impl QueueLimits {
-    /// Fails unless the tenant may have this many jobs that run or wait.
+    /// Fails if `jobs`, the number of running and waiting jobs, exceeds the tenant's limits.
     fn check(self, tenant: &TenantId, jobs: usize) -> Result<(), UserError> {
         let Self { jobs_max, queue_max } = self;
         if jobs <= jobs_max.saturating_add(queue_max) {
@@ -40,14 +40,14 @@ impl QueueLimits {
 
 /// A new job that this node owns.
 pub(super) struct NewJob {
-    /// Its room; `None` if it is to be queued.
+    /// The job's permit, or `None` if it must be queued.
     pub(super) room: Option<Room>,
-    /// The turns to hold until it has started or was released.
+    /// The locks to hold until the job has started or been released.
     pub(super) turns: Vec<OwnedMutexGuard<()>>,
 }
 
 impl Shared {
-    /// Takes room for a new job. Returns `None` if the job has to be queued.
+    /// Takes a permit for a new job. Returns `None` if the job must be queued.
     pub(super) async fn room_or_queue(
         self: &Arc<Self>,
         job_id: JobId,
@@ -65,7 +65,7 @@ impl Shared {
         Ok(self.room_of(job_id, caller, tenant).ok())
     }
 
-    /// Acquires a new job with what [`Self::room_or_queue`] has returned.
+    /// Acquires a new job, given the result of [`Self::room_or_queue`].
     pub(super) async fn acquire_new(
         &self,
         job_id: JobId,
@@ -87,7 +87,8 @@ impl Shared {
         let name = format!("queue:{tenant}");
         let turns = vec![self.turns.take(&name).await, self.turn_with(job_id).await];
         self.acquire(job_id, tenant).await?;
-        // The count follows the acquisition and includes it, so nodes that queue jobs at once never exceed the limit together.
+        // Count after acquiring, so that the count includes this job. Nodes that queue jobs concurrently then cannot
+        // exceed the limit together.
         let checked = self
             .queue_of(tenant)
             .await
@@ -103,7 +104,7 @@ impl Shared {
         checked.map(|()| NewJob { room: None, turns })
     }
 
-    /// Returns the time for which the first job of each queue has waited.
+    /// Returns how long the first job of each queue has waited.
     pub(super) async fn queue_ages(&self) -> Result<BTreeMap<TenantId, Duration>, StoreError> {
         let mut ages = BTreeMap::new();
         for tenant in self.admission.queues().into_keys() {
@@ -144,7 +145,8 @@ impl Shared {
             .await
     }
 
-    /// Returns the limits of a new job's queue. The client of a plain call does not wait, and a node that stops accepts nothing.
+    /// Returns the queue limits for a new job, or `None` if it cannot be queued. The client of a plain call does not
+    /// wait, and a stopping node accepts nothing.
     fn queue_limits(&self, job_id: JobId, tenant: &TenantId) -> Option<QueueLimits> {
         let queue_max = *self.admission.queues().get(tenant)?;
         let jobs_max = self.admission.jobs_max(tenant)?;

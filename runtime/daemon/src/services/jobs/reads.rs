@@ -1,4 +1,4 @@
-//! Looking at jobs, as one caller may.
+//! The [`JobReads`] implementation, limited to the jobs that one caller may see.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ use super::watching::Watching;
 use super::{audit, calls, comparing, why};
 use crate::table_file;
 
-/// The jobs of a caller.
+/// One caller's read access to jobs.
 pub(super) struct Reads(pub(super) Wall);
 
 impl JobReads for Reads {

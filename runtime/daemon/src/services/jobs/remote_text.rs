@@ -1,4 +1,4 @@
-//! The live text of a job that runs on another node.
+//! Streaming of the live text of a job that runs on another node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 use super::{Shared, peers};
 use crate::services::cluster::Feed;
 
-/// The time between two looks at who owns a quiet job.
+/// The interval between checks of a quiet job's owner.
 const OWNER_CHECK: Duration = Duration::from_secs(1);
 
-/// Follows the job from owner to owner, without an end.
+/// Returns an endless stream of a job's live text, which follows the job when its owner changes.
 pub(super) fn of(shared: Arc<Shared>, job_id: JobId) -> impl Stream<Item = JobUpdate> {
     stream::unfold((shared, None), move |(shared, mut source)| async move {
         Some((next(&shared, job_id, &mut source).await, (shared, source)))

@@ -1,6 +1,7 @@
-//! Finding the node that handles a caller's request: the owner of the job, else this node, else one with room and resources.
+//! Request routing: a caller's request goes to the job's owner, else to this node, else to a node with a free slot and
+//! the required resources.
 //!
-//! A single daemon has no peers, so every request stays with it. A node that is sent a request never sends it on.
+//! A single daemon has no peers, so it handles every request itself. A forwarded request is never forwarded again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +27,13 @@ use super::tasks::Tasks;
 use super::watching::end_told_by;
 use crate::services::trail::Asked;
 
-/// How often a request follows a job that keeps changing its owner.
+/// Maximum number of tries for a request whose job keeps changing its owner.
 const TRIES_MAX: u32 = 50;
 
-/// The wait between two of these tries.
+/// The delay between these tries.
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 
-/// The requests of one caller.
+/// Routes one caller's requests to the nodes that can handle them.
 pub(super) struct Router {
     pub(super) acting: Arc<Acting>,
     pub(super) tasks: Tasks,
@@ -50,7 +51,7 @@ impl Router {
         loop {
             let here = Box::pin(self.acting.submit(&self.tasks, spec.clone(), key.clone()));
             match self.place(spec, here, peers::SUBMIT, &request).await {
-                // Another node has the key, or had it until it died.
+                // Another node holds the idempotency key, or held it until it died.
                 Err(problem)
                     if problem.code == &codes::OWNER_CHANGED && key.is_some() && tries < TRIES_MAX => {}
                 outcome => return outcome,
@@ -107,7 +108,8 @@ impl Router {
             .await
             .into_result()
         {
-            // A name that no node knows gets the error of a single daemon, which reveals nothing of other tenants.
+            // For a name that no node knows, return the same error as a single daemon, which reveals nothing about
+            // other tenants.
             Err(problem) if problem.code == &codes::NO_NODE && !shared.are_listed(&needs) => {
                 let precise = self.acting.forecast(&self.tasks, spec.clone()).await.err();
                 Err(precise.filter(|precise| !is_local(precise)).unwrap_or(problem))
@@ -116,7 +118,8 @@ impl Router {
         }
     }
 
-    /// Asks nodes until one does not refuse for a reason of its own. If all do, lack of room outranks lack of resources.
+    /// Tries `nodes` in order, skipping each that rejects the request for a reason specific to that node. If all do, an
+    /// error about capacity takes precedence over one about resources.
     async fn ask_in_turn<Q: Serialize + Sync, A: DeserializeOwned>(
         &self,
         nodes: Vec<NodeId>,
@@ -182,7 +185,7 @@ impl Router {
             .await
         {
             Err(refusal) if is_local(&refusal) => {
-                // A stored job may need what no card lists, such as a path.
+                // A stored job may need something that no card lists, such as a path, so try every peer.
                 let nodes = shared.peers_with(&Resources::new());
                 self.ask_in_turn(nodes, peers::CHANGE, &request, refusal).await
             }
@@ -191,12 +194,12 @@ impl Router {
     }
 }
 
-/// Whether another node might accept what one has refused with this error.
+/// Whether another node might accept a request that one node rejected with this error.
 fn is_local(problem: &UserError) -> bool {
     [&codes::SERVER_BUSY, &codes::NO_NODE].contains(&problem.code) || problem.message.ends_with(RESERVED)
 }
 
-/// Whether a change may be sent again if it may have been applied: it must not redo work or send a write twice.
+/// Whether a change is safe to resend when its outcome is unknown: it must not redo work or send a write twice.
 fn is_repeatable(change: &Change) -> bool {
     match change {
         Change::Resume(how) => how.invalid.is_none(),

@@ -1,16 +1,17 @@
-//! Going on with open jobs where one of them may be what ends the daemon: it does so a few times, and not for ever.
+//! Crash loop protection for a single daemon: a job that crashes the daemon is resumed a few times, but not forever.
 //!
-//! A process that dies does not say why. So one row names the jobs that run because the daemon went on with them, each before
-//! it begins. The next daemon finds the row unless this one ends in order, or lives for a day. A job is suspected that ran at
-//! `SUSPECT_DEATHS` deaths in a row and has not got on in between. Of the suspects one half goes on at once, and the other half
-//! when the daemon has lived with the first for longer than it took to die before; so each death halves them, whether it comes
-//! after a second or after hours. The last one goes on when the daemon has lived for that long without it. If that ends the
-//! daemon again, within the same time, the job waits for a person.
+//! A crashed process cannot report the cause, so one row of the control store lists the jobs that the daemon has
+//! resumed, each recorded before it starts. The next daemon finds that row unless this one shuts down cleanly or stays
+//! up for a day. A job becomes a suspect if it was running during `SUSPECT_DEATHS` consecutive crashes and made no
+//! progress in between. Half of the suspects are resumed at once, and the other half once the daemon has stayed up for
+//! longer than it previously took to crash. Each crash thus halves the suspects, whether it comes after a second or
+//! after hours. The last suspect is resumed once the daemon has stayed up that long without it. If the daemon then
+//! crashes again within the same time, the job waits for a person.
 //!
-//! Where the power fails now and then, jobs get on in between, or the daemon dies without the last suspect as well; then the
-//! search begins anew. A job that gets on at each start is suspected only when it stands still: else a person who kills a busy
-//! daemon again and again would stop good jobs. The way rejected was to let jobs off after a fixed time: one that needs longer
-//! to end the daemon was never found.
+//! With occasional power failures, either jobs make progress in between or the daemon also dies without the last
+//! suspect, and the search starts over. A job that makes progress after each start is suspected only once it stalls;
+//! otherwise a person who repeatedly kills a busy daemon would stop good jobs. Jobs are not cleared after a fixed time,
+//! because a job that takes longer to crash the daemon would never be found.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,63 +35,65 @@ use super::{Shared, suspects};
 /// The name of the row.
 const ROW: &str = "open";
 
-/// Rows of starts that there may be: this one, and that of earlier versions.
+/// Maximum number of startup rows: this one, and the one that earlier versions wrote.
 const ROWS: usize = 2;
 
-/// Deaths of the daemon in a row after which a job is suspected that ran at each of them and did not get on.
+/// The number of consecutive daemon crashes after which a job that ran during each, without progress, becomes a
+/// suspect.
 const SUSPECT_DEATHS: u32 = 3;
 
-/// Most jobs that the row names. A daemon goes on with more at once only where `serve.jobs_max` is above twice this number.
+/// Maximum number of jobs in the row. A daemon resumes more at once only if `serve.jobs_max` is more than twice this
+/// number.
 const MARKS_MAX: usize = 1_900;
 
-/// A daemon that has lived for this long did not die of the jobs with which it began.
+/// The uptime after which a crash is no longer blamed on the jobs that were resumed at startup.
 const LIVED_MAX: Duration = Duration::from_hours(24);
 
-/// Shortest time for which a daemon has to live with some jobs, or without them, for that to tell anything.
+/// The minimum time for which the daemon must stay up with or without a group of jobs for that to count as evidence.
 const PATIENCE_MIN: Duration = Duration::from_secs(4);
 
-/// When it is first written down that the daemon lives.
+/// The uptime at which the uptime is first recorded.
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 
-/// Why a job waits for a person.
+/// The pause detail of a quarantined job.
 const WHY: &str = "the daemon crashed every time it resumed this job, and stayed up without it; the job is no longer \
  resumed automatically, but `anthill job resume` retries it";
 
-/// A job, how much of it was done when it went on, and at how many deaths in a row it had stood still by then.
+/// A job's id, its progress when it was resumed, and the number of consecutive crashes it had seen without progress.
 type Mark = (JobId, u64, u32);
 
-/// What is written down of a start. Fields are only ever added at the end, with a default.
+/// The stored record of a daemon's start. New fields must be appended and have a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Start {
-    /// The jobs of which one may be the reason if the daemon dies now.
+    /// The resumed jobs, one of which may be the cause if the daemon crashes now.
     on: Vec<Mark>,
-    /// Suspects that wait until the daemon has lived with these.
+    /// The suspects that wait until the daemon has stayed up with the jobs in `on`.
     held: Vec<Mark>,
-    /// For how long.
+    /// The uptime for which each group of suspects waits.
     patience: Duration,
-    /// How long it has lived with them, as far as that is written down.
+    /// The recorded uptime since the current group was resumed.
     lived: Duration,
-    /// The only suspect, where there is one: it goes on when the daemon has lived without it.
+    /// The sole remaining suspect, if any. It is resumed once the daemon has stayed up without it.
     last: Option<JobId>,
 }
 
-/// How open jobs go on.
+/// The plan for resuming the open jobs at startup.
 struct Order {
-    /// The job that is left to a person instead.
+    /// The job that is quarantined instead of resumed.
     left: Option<JobId>,
-    /// The first group goes on at once, and each other one when the daemon has lived with those before it.
+    /// The first group is resumed at once, and each later one after the daemon has stayed up with the earlier ones.
     groups: VecDeque<Vec<Open>>,
 }
 
 impl Start {
-    /// The start that follows when this one did not end in order, and how the jobs go on that are open then.
+    /// Returns the record of the start that follows a crash, and the plan for resuming the open `jobs`.
     fn next(&self, mut jobs: Vec<Open>) -> (Self, Order) {
         let on = by_state(&self.on);
         for job in &mut jobs {
             let before = on.get(&(job.job_id, job.done));
             job.deaths = Some(before.map_or(0, |deaths| deaths.saturating_add(1)));
         }
-        // Else the daemon has died of something else, and the search begins anew.
+        // If every job made progress, the daemon crashed for another reason, and the search starts over.
         let has_stood = jobs.iter().any(|job| job.deaths > Some(0));
         let (suspects, others): (Vec<Open>, Vec<Open>) = jobs
             .into_iter()
@@ -118,7 +121,7 @@ impl Start {
         (start, Order { left: None, groups })
     }
 
-    /// The groups in which jobs go on where some of them are suspected.
+    /// Splits jobs into the groups in which they are resumed, bisecting the suspects.
     fn groups(&self, mut suspects: Vec<Open>, mut others: Vec<Open>) -> VecDeque<Vec<Open>> {
         if suspects.is_empty() {
             return Some(others).filter(|jobs| !jobs.is_empty()).into_iter().collect();
@@ -135,8 +138,8 @@ impl Start {
         groups
     }
 
-    /// Lets those off that went on before, because a group is about to go on and these are left. Answers for how long the daemon
-    /// has to live with it.
+    /// Clears the jobs resumed so far, because the next group is about to start and `left` still waits. Returns how
+    /// long the daemon must stay up with that group.
     fn turn_to_next(&mut self, left: &VecDeque<Vec<Open>>) -> Duration {
         self.on.clear();
         self.lived = Duration::ZERO;
@@ -144,51 +147,52 @@ impl Start {
         if left.is_empty() { LIVED_MAX } else { self.patience }
     }
 
-    /// Takes in jobs that are about to go on.
+    /// Adds jobs that are about to be resumed.
     fn add(&mut self, marks: Vec<Mark>) {
         self.on.extend(marks);
         self.on.truncate(MARKS_MAX.saturating_sub(self.held.len()));
     }
 }
 
-/// What is written down of a job; nothing where others are suspected.
+/// Returns a job's entry in the record, or `None` if other jobs are the suspects.
 fn mark_of(job: &Open) -> Option<Mark> {
     Some((job.job_id, job.done, job.deaths?))
 }
 
-/// At how many deaths jobs had stood still, by their ids and how much of them was done.
+/// Indexes the crash counts by job id and progress.
 fn by_state(marks: &[Mark]) -> BTreeMap<(JobId, u64), u32> {
     let state = |(job_id, done, deaths): &Mark| ((*job_id, *done), *deaths);
     marks.iter().map(state).collect()
 }
 
-/// How long the daemon has lived when that is written down next: each time twice as long, so that a day costs few writes.
+/// Returns the uptime at which it is next recorded. The uptime doubles each time, so a day costs few writes.
 fn next_look(lived: Duration) -> Duration {
     lived.saturating_mul(2).max(FIRST_LOOK)
 }
 
-/// The record of this start. Without a store for it, each start is the first one. Nodes of a cluster keep none; see [`suspects`].
+/// Maintains the record of this start. Without a control store, every start counts as the first. Cluster nodes have no
+/// such record; see [`suspects`].
 pub(super) struct Starts {
     control: Option<Arc<dyn ControlStore>>,
     record: Mutex<Record>,
-    /// Jobs that are about to go on, and are not written down yet.
+    /// Jobs that are about to be resumed and are not yet recorded.
     coming: std::sync::Mutex<Vec<Mark>>,
-    /// The deaths of the jobs that have some, or that are not to be marked, until each starts.
+    /// The crash counts of jobs that have not started yet. A missing entry means 0, and `None` that the job is not to
+    /// be recorded.
     deaths: std::sync::Mutex<BTreeMap<JobId, Option<u32>>>,
     /// The number of the last group that may run.
     group: AtomicUsize,
 }
 
-/// What the row says, or will with the next write.
+/// The row's contents, including changes that await the next write.
 #[derive(Default)]
 struct Record {
     start: Start,
-    /// The version of the row; `None` before it is read, and once it is removed.
+    /// The row's version; `None` before it is read and after it is removed.
     version: Option<u64>,
 }
 
 impl Starts {
-    /// Over the store of a daemon's small facts.
     pub(super) fn new(control: Option<Arc<dyn ControlStore>>) -> Self {
         Self {
             control,
@@ -199,14 +203,14 @@ impl Starts {
         }
     }
 
-    /// Writes down that the daemon is about to go on with a job; answers when that is durable.
+    /// Records that a job is about to be resumed, and returns once that is durable.
     pub(super) async fn begins(&self, job: &JobRow) {
         let mut job = Open::of(job);
         job.deaths = self.deaths().remove(&job.job_id).unwrap_or(job.deaths);
         let Some(mark) = mark_of(&job) else { return };
         self.coming().push(mark);
         let mut record = self.record.lock().await;
-        // Those that came while others were written share the next write, so a thousand jobs cost a few.
+        // Jobs that arrive during a write are batched into the next one, so a thousand jobs cost only a few writes.
         let coming = std::mem::take(&mut *self.coming());
         if !coming.is_empty() {
             record.start.add(coming);
@@ -214,20 +218,20 @@ impl Starts {
         }
     }
 
-    /// Forgets a job whose run is over; the next write says so.
+    /// Removes a job whose run has ended. The next write persists the change.
     pub(super) async fn ends(&self, job_id: JobId) {
         let mut record = self.record.lock().await;
         record.start.on.retain(|(running, ..)| *running != job_id);
     }
 
-    /// Returns the needs of the groups that may run by now.
+    /// Returns the marker needs of the groups that may run now.
     pub(super) fn offers(&self) -> Resources {
         (1..=self.group.load(Ordering::SeqCst))
             .map(suspects::group)
             .collect()
     }
 
-    /// Removes the record for good: the daemon has lived for long, or ends in order.
+    /// Removes the record permanently, after a long uptime or on a clean shutdown.
     pub(super) async fn forget(&self) {
         let mut record = self.record.lock().await;
         let known = record.version.take().filter(|known| *known > 0);
@@ -240,7 +244,7 @@ impl Starts {
         }
     }
 
-    /// How open jobs go on after the last start. A record that cannot be read keeps none of them waiting.
+    /// Plans how to resume the open jobs, given the previous start's record. If that is unreadable, no job is delayed.
     async fn order(&self, jobs: Vec<Open>) -> Order {
         let mut record = self.record.lock().await;
         let last = self.read(&mut record).await.unwrap_or_else(|problem| {
@@ -252,12 +256,12 @@ impl Starts {
         order
     }
 
-    /// The last start, where it did not end in order.
+    /// Reads the record of the previous start, which is empty if that daemon shut down cleanly.
     async fn read(&self, record: &mut Record) -> Result<Start, UserError> {
         let Some(control) = &self.control else {
             return Ok(Start::default());
         };
-        // A list tells the version of a damaged row as well, so that it can be replaced.
+        // Listing returns the version even of a corrupt row, so that it can be replaced.
         let rows = control.list(ControlSpace::Starts, String::new(), ROWS).await?;
         let row = rows.into_iter().find(|row| row.name == ROW);
         record.version = Some(row.as_ref().map_or(0, |row| row.version));
@@ -267,8 +271,7 @@ impl Starts {
         Ok(stored::decode("the record of the last start", &row.value)?)
     }
 
-    /// Writes down that the next group is about to go on. Answers when that is durable, and for how long the daemon has to live
-    /// with it.
+    /// Durably records that the next group is about to be resumed. Returns how long the daemon must stay up with it.
     async fn turn_to_next(&self, left: &VecDeque<Vec<Open>>) -> Duration {
         let mut record = self.record.lock().await;
         let patience = record.start.turn_to_next(left);
@@ -276,7 +279,7 @@ impl Starts {
         patience
     }
 
-    /// Waits while the daemon lives for this long, and keeps on record how long it has.
+    /// Sleeps for `patience`, periodically recording the uptime.
     async fn live(&self, patience: Duration) {
         let mut lived = Duration::ZERO;
         while lived < patience {
@@ -289,7 +292,7 @@ impl Starts {
         }
     }
 
-    /// Writes the record. One that cannot be written keeps no job waiting.
+    /// Writes the record. A failure is only logged, so that it delays no job.
     async fn write(&self, record: &mut Record) {
         if let Err(problem) = self.try_write(record).await {
             warn!(%problem, "cannot record which jobs are being resumed");
@@ -322,7 +325,7 @@ impl Starts {
     }
 }
 
-/// Makes the open jobs of a single daemon due. Returns their number, and the work that lets later groups of them run.
+/// Makes the open jobs of a single daemon due. Returns their number, and a future that admits the later groups.
 pub(super) async fn seed(shared: Arc<Shared>) -> Result<(usize, impl Future<Output = ()>), UserError> {
     let (jobs, mut rows) = opening::left_open(&shared).await?;
     let count = jobs.len();

@@ -1,7 +1,8 @@
-//! Which job was submitted under which key, so that a caller who has not heard the answer can ask again.
+//! Idempotency keys of job submissions, which let a caller retry after losing the response.
 //!
-//! Key and id are on record before the job is. So whatever breaks in between, asking again finds the one job, or submits it
-//! under the same id. A key of which no job has come binds nothing: a request that was refused can be mended and sent again.
+//! The key and the job id are stored before the job is. Whatever fails in between, a retry either finds the one job or
+//! submits it under the same id. A key without a job does not bind the request, so a rejected request can be corrected
+//! and sent again.
 
 use std::sync::Arc;
 
@@ -21,39 +22,37 @@ use anthill_contracts::{codes, stored};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// Records that are looked through at once.
+/// Number of records in one read.
 const PAGE_ROWS: usize = 1000;
 
-/// The record of submissions.
+/// The stored mapping from idempotency keys to jobs.
 pub(super) struct Submissions(Arc<dyn ControlStore>);
 
-/// What was submitted. Fields are only ever added at the end, with a default.
+/// The submission that a key refers to. New fields must be appended and have a default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Submitted {
-    /// The hash of the job as it was asked for.
+    /// The hash of the job as the caller submitted it.
     pub(super) asked: Digest,
-    /// Its id.
     pub(super) job_id: JobId,
-    /// Whether the hash is that of [`hash_of`]. Older versions have hashed their own encoding of the job.
+    /// Whether the hash comes from [`hash_of`]. Older versions hashed their own encoding of the job.
     #[serde(default)]
     pub(super) is_stable: bool,
 }
 
-/// The place of a key on record.
+/// A key's row in the control store, with the version at which it was read.
 pub(super) struct Place {
     name: String,
     version: u64,
-    /// What stands there.
+    /// `None` if the key is unused.
     pub(super) submitted: Option<Submitted>,
 }
 
 impl Submissions {
-    /// Over the store of a daemon's small facts.
     pub(super) const fn new(control: Arc<dyn ControlStore>) -> Self {
         Self(control)
     }
 
-    /// The place of a name that [`name_of`] has made.
+    /// Reads the entry for a name from [`name_of`].
     pub(super) async fn find(&self, name: String) -> Result<Place, UserError> {
         let row = self.0.get(ControlSpace::Submissions, name.clone()).await?;
         let Some(row) = row else {
@@ -71,7 +70,7 @@ impl Submissions {
         })
     }
 
-    /// Writes down what is about to be submitted; answers when that is durable.
+    /// Records a submission that is about to be made, and returns once that is durable.
     pub(super) async fn record(&self, place: Place, submitted: Submitted) -> Result<(), UserError> {
         let value = rmp_serde::to_vec(&submitted).map_err(|error| UserError::new(&codes::DEFECT, error))?;
         let row = ControlRow {
@@ -86,7 +85,8 @@ impl Submissions {
         Err(UserError::new(&codes::OWNER_CHANGED, message))
     }
 
-    /// Forgets the submissions of jobs that were made before this moment and are gone. A later one may be on its way.
+    /// Deletes the records of jobs that were created before `before` and do not exist. A newer job's submission may
+    /// still be in flight.
     pub(super) async fn forget(&self, store: &dyn Store, before: Timestamp) -> Result<(), UserError> {
         let later = JobId::new(before.0, 0);
         let mut seen = String::new();
@@ -108,17 +108,18 @@ impl Submissions {
     }
 }
 
-/// Under which name the key of a caller is on record: tenants have keys of their own, and so have callers of all tenants.
+/// Returns the name under which a caller's key is stored. Each tenant has its own namespace, and callers with access to
+/// all tenants share another.
 pub(super) fn name_of(caller: &Caller, key: &str) -> Result<String, UserError> {
     check_key(key)?;
     let tenant = caller.tenant.as_ref().map_or("", TenantId::as_str);
     Ok(format!("{tenant}/{key}"))
 }
 
-/// The hash of a job as it was asked for.
+/// Hashes a job as the caller submitted it.
 pub(super) fn hash_of(spec: &JobSpec) -> Result<Digest, UserError> {
     let invalid = |error| UserError::new(&codes::SPEC_VALUE, error);
-    // Releases did not tell an omitted limit from its default.
+    // Stay compatible with releases that did not distinguish an omitted limit from its default.
     let written = |mut spec: JobSpec| {
         spec.trace = None;
         spec.work.settle_steps(false);
@@ -134,7 +135,8 @@ fn defaults() -> serde_json::Result<JobSpec> {
     serde_json::from_value(json!({ "name": "", "goal": "" }))
 }
 
-/// Removes the fields that have their default, or are empty where no default is known, so that a new field changes no hash.
+/// Removes the fields that equal their default, or are empty if no default is known, so that adding a field changes no
+/// hash.
 fn drop_defaults(value: &mut Value, default: &Value) {
     match value {
         Value::Array(items) => items
@@ -163,8 +165,8 @@ fn drop_defaults(value: &mut Value, default: &Value) {
     }
 }
 
-/// Whether a request asks for a job that an older version has recorded under the hash `known`. That hash depended on the fields
-/// of that version, so the job itself is compared too, as far as admission leaves it as it was asked for.
+/// Whether a request matches a job that an older version recorded under the hash `known`. That hash depended on the
+/// version's fields, so if it differs, the fields that admission leaves unchanged are compared instead.
 pub(super) fn is_request_of(asked: &JobSpec, known: Digest, job: &JobSpec) -> bool {
     let untraced = JobSpec {
         trace: None,

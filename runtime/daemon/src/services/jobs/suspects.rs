@@ -1,52 +1,52 @@
-//! The rules for jobs that may be what kills their nodes.
+//! Crash loop protection for a cluster: the rules for jobs that may be killing their nodes.
 //!
-//! A node that dies does not say why, so each of its jobs counts one death, and progress clears the earlier ones. After one death
-//! all jobs resume at once. A job whose next node also dies before the job has made progress is a suspect. Suspects run one per
-//! node, so a third death identifies the job. A small cluster has no node to spare for that: there a suspect without company is set
-//! aside at once, and the last node that is left runs none.
+//! A dead node cannot report the cause, so each of its jobs counts one death, and progress clears the earlier ones.
+//! After one death, all jobs resume at once. A job whose next node also dies before the job makes progress is a
+//! suspect. Each node runs at most one suspect, so a third death identifies the job. A small cluster has no node to
+//! spare for such a trial: it quarantines a sole suspect at once, and its last remaining node runs none.
 
 use anthill_contracts::ports::cluster::Assignment;
 
-/// The prefix of needs that only hold a suspect back. No resource has it.
+/// The prefix of marker needs, which only delay a suspect. No real resource has it.
 const PREFIX: &str = "suspect:";
 
-/// The need of a job that waits for a node on which no other suspect runs.
+/// The marker need of a job that waits for a node on which no other suspect runs.
 pub(super) const TRIAL: &str = "suspect:trial";
 
-/// The deaths after which a job is a suspect.
+/// The number of deaths after which a job is a suspect.
 pub(super) const SUSPECT_DEATHS: u32 = 2;
 
-/// The size up to which a cluster is small.
+/// Maximum number of nodes in a cluster that counts as small.
 const SMALL_NODES: usize = 3;
 
-/// The detail of a job that is set aside.
+/// The pause detail of a quarantined job.
 pub(super) const WHY: &str = "nodes died repeatedly while they ran this job, and it made no progress in between; the job is no \
  longer resumed automatically, but `anthill job resume` retries it";
 
-/// The treatment of a claimed job.
+/// The action to take for a claimed job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Treatment {
-    /// It runs.
+    /// Run it normally.
     Run,
-    /// It runs on a node without another suspect.
+    /// Run it on a node without another suspect.
     Trial,
-    /// It waits for a person.
+    /// Pause it until a person resumes it.
     SetAside,
 }
 
 /// The state of the cluster when a node claimed some jobs.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Scene {
-    /// The live nodes.
+    /// The number of live nodes.
     pub(super) nodes: usize,
-    /// The most nodes that this one has seen at once.
+    /// The largest number of live nodes that this node has seen.
     pub(super) nodes_max: usize,
-    /// The suspects in the whole cluster.
+    /// The number of suspects in the whole cluster.
     pub(super) suspects: usize,
 }
 
 impl Scene {
-    /// Returns the treatment of a job that has done this much.
+    /// Returns the action for a job whose progress counter is `done`.
     pub(super) fn treatment(self, row: &Assignment, done: u64) -> Treatment {
         let is_alone = self.suspects <= 1 && !row.needs.contains(TRIAL);
         match deaths(row, done) {
@@ -56,13 +56,14 @@ impl Scene {
         }
     }
 
-    /// Whether this node may run a suspect: it is not the last of a cluster.
+    /// Whether this node may run a suspect. The last survivor of a cluster may not.
     pub(super) const fn allows_trial(self) -> bool {
         self.nodes > 1 || self.nodes_max < SMALL_NODES
     }
 }
 
-/// Returns the deaths that count against a job that has done this much. It was present at the last one in any case.
+/// Returns the deaths that count against a job whose progress counter is `done`. Progress clears all but the last, at
+/// which the job was still running.
 pub(super) fn deaths(row: &Assignment, done: u64) -> u32 {
     if done == row.progress {
         row.deaths
@@ -71,12 +72,12 @@ pub(super) fn deaths(row: &Assignment, done: u64) -> u32 {
     }
 }
 
-/// Returns the need of the jobs that a single daemon resumes with this group of suspects.
+/// Returns the marker need of the jobs that a single daemon resumes in this group.
 pub(super) fn group(number: usize) -> String {
     format!("{PREFIX}{number}")
 }
 
-/// Whether a need only holds a suspect back.
+/// Whether a need is a marker that only delays a suspect.
 pub(super) fn is_marker(need: &str) -> bool {
     need.starts_with(PREFIX)
 }

@@ -1,16 +1,16 @@
-//! One after the other: callers who change the same thing at once.
+//! Keyed locks, which serialize concurrent changes to the same object.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::OwnedMutexGuard;
 
-/// A lock for each name that a caller holds or waits for, and none for any other.
+/// An async mutex per name, which exists only while a caller holds or awaits it.
 #[derive(Default)]
 pub(super) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
 impl Turns {
-    /// Waits until no other caller has this name, and keeps it until the answer is dropped.
+    /// Locks `name` until the returned guard is dropped.
     pub(super) async fn take(&self, name: &str) -> OwnedMutexGuard<()> {
         self.lock_of(name).lock_owned().await
     }

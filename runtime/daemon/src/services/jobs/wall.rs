@@ -1,8 +1,9 @@
-//! The wall between tenants. It keeps the store to itself, so what answers a caller reads a job only as a [`VisibleJob`], and gets
-//! one only here: a read without the caller's tenant does not compile. What is not the caller's is answered as what does not exist.
+//! Tenant isolation for job reads. The store is private to this module, so code that serves a caller can read a job
+//! only through a [`VisibleJob`], which only this module creates: a read that skips the tenant check does not compile.
+//! A job that the caller may not see is reported as missing.
 //!
-//! The choice rejected was a tenant in every key of the store's ports: leads, the projector and the collector read for no caller, and
-//! could name any.
+//! The keys of the store's ports do not include the tenant, because leads, the projector and the collector read on
+//! behalf of no caller, and could pass any tenant.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,19 +31,19 @@ use crate::services::effects;
 pub(super) struct Wall {
     caller: Caller,
     behind: Arc<Behind>,
-    /// The job that the caller was let through to last. A job never changes its tenant, and to look that up beside a
-    /// process that writes costs a walk over the journal.
+    /// The most recently authorized job. A job's tenant never changes, and looking it up while another process writes
+    /// costs a scan of the journal.
     passed: Mutex<Option<JobId>>,
 }
 
-/// What lies behind the wall.
+/// The store access that a [`Wall`] shares with the handles it creates.
 struct Behind {
     store: Arc<dyn Store>,
     bodies: Arc<Bodies>,
     leads: Leads,
 }
 
-/// A job that is there for a caller.
+/// A job that the caller may see.
 pub(super) struct VisibleJob {
     job_id: JobId,
     behind: Arc<Behind>,
@@ -54,7 +55,7 @@ pub(super) struct VisibleCall {
     behind: Arc<Behind>,
 }
 
-/// The blobs that a ledger entry names.
+/// The blobs that a ledger entry references.
 pub(super) struct CallBodies {
     pub(super) arguments: Blob,
     pub(super) requested: Option<Blob>,
@@ -63,7 +64,6 @@ pub(super) struct CallBodies {
 }
 
 impl Wall {
-    /// The wall before this caller.
     pub(super) fn new(caller: Caller, store: Arc<dyn Store>, bodies: Arc<Bodies>, leads: Leads) -> Self {
         Self {
             caller,
@@ -72,22 +72,20 @@ impl Wall {
         }
     }
 
-    /// Who asks.
     pub(super) const fn caller(&self) -> &Caller {
         &self.caller
     }
 
-    /// Returns who leads the jobs.
     pub(super) fn leads(&self) -> &Leads {
         &self.behind.leads
     }
 
-    /// Whether a job exists for the caller. A shadow does only for an operator, and is in no list.
+    /// Whether the caller may see a job. Only operators see shadows, and never in a list.
     fn sees(&self, job_id: JobId, tenant: &TenantId) -> bool {
         self.caller.sees(tenant) && (!job_id.is_shadow() || self.caller.role >= Role::Operator)
     }
 
-    /// Lets the caller through to a job. For an unknown job and for one of another tenant the answer is the same, to the letter.
+    /// Authorizes the caller's access to a job. An unknown job and another tenant's job give identical errors.
     pub(super) async fn pass(&self, job_id: JobId) -> Result<VisibleJob, UserError> {
         let last = *self.passed.lock().unwrap_or_else(PoisonError::into_inner);
         if last != Some(job_id) {
@@ -102,7 +100,7 @@ impl Wall {
         Ok(VisibleJob { job_id, behind })
     }
 
-    /// A job as it stands, where it is there for the caller.
+    /// Returns a job's current row, if the caller may see the job.
     pub(super) async fn row(&self, job_id: JobId) -> Result<JobRow, UserError> {
         let row = self.behind.store.job(job_id).await?;
         let row = row.filter(|row| self.sees(job_id, &row.tenant));
@@ -111,17 +109,17 @@ impl Wall {
         Ok(row)
     }
 
-    /// The same with what is known of its lead.
+    /// Like [`Self::row`], but also reports whether the job has a lead or is queued.
     pub(super) async fn view(&self, job_id: JobId) -> Result<JobView, UserError> {
         let Behind { store, leads, .. } = &*self.behind;
         let mut views = leads.views(&**store, vec![self.row(job_id).await?]).await?;
         views.pop().ok_or_else(|| not_found(job_id))
     }
 
-    /// The caller's jobs, newest first.
+    /// Returns the caller's jobs, newest first, without child jobs.
     pub(super) async fn list(&self, filter: JobFilter) -> Result<Vec<JobView>, StoreError> {
         let mut jobs = self.list_with_children(filter).await?;
-        // They come last, so the page lacks no other job.
+        // Child jobs sort last, so removing them hides no other job from the page.
         jobs.retain(|job| !job.row.job_id.is_child());
         Ok(jobs)
     }
@@ -145,7 +143,7 @@ impl Wall {
         leads.views(&**store, rows).await
     }
 
-    /// Returns entries of the ledgers of the caller's jobs.
+    /// Returns the matching ledger entries of the caller's jobs.
     pub(super) async fn calls(&self, mut filter: CallFilter) -> Result<Vec<VisibleCall>, StoreError> {
         if !self.narrow(&mut filter.tenant) {
             return Ok(Vec::new());
@@ -179,9 +177,9 @@ impl Wall {
         tenant.replace(own.clone()).is_none_or(|asked| asked == *own)
     }
 
-    /// Verifies the hash chain of one job, or those of all jobs and of the audit log.
+    /// Verifies the hash chain of one job, or the chains of all jobs and of the audit log.
     pub(super) async fn verify(&self, job_id: Option<JobId>) -> Result<AuditReport, UserError> {
-        // Whose a job is cannot be told of every damaged journal, and those who see all tenants need not know.
+        // A corrupt journal may not reveal its tenant, so skip the check for callers that see all tenants.
         if self.caller.tenant.is_some() {
             let job_id = job_id.ok_or_else(|| {
                 let message = format!(
@@ -203,49 +201,44 @@ impl Wall {
 }
 
 impl VisibleJob {
-    /// Its id.
     pub(super) const fn id(&self) -> JobId {
         self.job_id
     }
 
-    /// Who leads jobs.
     pub(super) fn leads(&self) -> &Leads {
         &self.behind.leads
     }
 
-    /// How it stands now.
+    /// Returns the job's current row.
     pub(super) async fn row(&self) -> Result<JobRow, UserError> {
         let row = self.behind.store.job(self.job_id).await?;
         row.ok_or_else(|| not_found(self.job_id))
     }
 
-    /// Its plan.
     pub(super) async fn plan(&self) -> Result<Plan, StoreError> {
         self.behind.store.plan(self.job_id).await
     }
 
-    /// Its tasks at these positions.
     pub(super) async fn tasks_at(&self, positions: Range<u64>) -> Result<Vec<TaskRow>, StoreError> {
         self.behind.store.tasks_at(self.job_id, positions).await
     }
 
-    /// Its steps at these positions.
     pub(super) async fn steps_at(&self, positions: Range<u64>) -> Result<Vec<StepRow>, StoreError> {
         self.behind.store.steps_at(self.job_id, positions).await
     }
 
-    /// The versions of its artifacts at these positions.
+    /// Returns the artifact versions at these positions.
     pub(super) async fn artifacts_at(&self, positions: Range<u64>) -> Result<Vec<ArtifactRow>, StoreError> {
         self.behind.store.artifacts_at(self.job_id, positions).await
     }
 
-    /// Returns entries of its ledger.
+    /// Returns the matching entries of the job's effect ledger.
     pub(super) async fn calls(&self, filter: CallFilter) -> Result<Vec<CallRow>, StoreError> {
         let job_id = Some(self.job_id);
         self.behind.store.calls(CallFilter { job_id, ..filter }).await
     }
 
-    /// Returns the tool and the arguments of each of its writes.
+    /// Returns the tool and arguments of each of the job's writes.
     pub(super) async fn effects(&self) -> Result<Vec<(String, String)>, StoreError> {
         effects::of(&*self.behind.store, self.job_id).await
     }
@@ -254,17 +247,17 @@ impl VisibleJob {
         self.behind.store.spec(self.job_id).await
     }
 
-    /// Frames of its journal from this one on.
+    /// Returns up to `frames_max` journal frames, starting at `from_seq`.
     pub(super) async fn frames(&self, from_seq: u64, frames_max: usize) -> Result<Vec<Frame>, StoreError> {
         self.behind.store.frames(self.job_id, from_seq, frames_max).await
     }
 
-    /// Returns a body whose hash was read from this job or its children, and not from the caller.
+    /// Reads a blob without an access check. The digest must come from this job or its children, never from the caller.
     pub(super) async fn own_body(&self, digest: Digest) -> Result<Blob, StoreError> {
         self.behind.store.blob(digest).await
     }
 
-    /// A body that its journal names. Any other is answered as the store answers for one that is nowhere.
+    /// Reads a blob that the job's journal references. Any other digest gives the same error as a missing blob.
     pub(super) async fn body(&self, digest: Digest) -> Result<Blob, StoreError> {
         let Behind { store, bodies, .. } = &*self.behind;
         if !bodies.has(&**store, self.job_id, digest).await? {
@@ -273,7 +266,7 @@ impl VisibleJob {
         store.blob(digest).await
     }
 
-    /// Waits for what comes behind its last frame; see [`Leads::following`].
+    /// Waits at the end of the job's journal; see [`Leads::following`].
     pub(super) async fn following(&self, next_seq: u64, looks: u32) -> Result<Following, StoreError> {
         let Behind { store, leads, .. } = &*self.behind;
         leads.following(&**store, self.job_id, next_seq, looks).await
@@ -281,12 +274,11 @@ impl VisibleJob {
 }
 
 impl VisibleCall {
-    /// Returns the entry.
     pub(super) fn into_row(self) -> CallRow {
         self.row
     }
 
-    /// Reads its arguments, reason and result.
+    /// Reads the call's arguments, reason and result.
     pub(super) async fn bodies(&self) -> Result<CallBodies, StoreError> {
         let store = &self.behind.store;
         let row = &self.row;

@@ -1,8 +1,9 @@
-//! A job as a watcher hears of it: what is recorded, then its run where it has one, and how it stands then.
+//! The update stream for a job's watcher: the recorded frames, then live updates if the job is running, then its final
+//! status.
 //!
-//! In a cluster the stream follows the job from node to node through the journal, and waits out an outage of the database.
+//! In a cluster, the stream follows the job from node to node through the journal, and waits out database outages.
 //!
-//! Nothing is read ahead but a page of frames, so a watcher that takes its time costs no memory and slows nothing.
+//! At most one page of frames is read ahead, so a slow watcher neither accumulates memory nor slows anything down.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,31 +24,31 @@ use super::remote_text;
 use super::wall::VisibleJob;
 use anthill_supervisors::watch::{JobEnd, JobUpdate, JobWatch};
 
-/// Frames that are read at once.
+/// Number of frames in one read.
 const FRAMES_AT_ONCE: usize = 64;
 
-/// The wait before a database that is unavailable is tried again.
+/// The delay before retrying an unavailable database.
 const OUTAGE_WAIT: Duration = Duration::from_millis(500);
 
-/// One watcher of one job.
+/// The state of one watcher's update stream.
 pub(super) struct Watching {
     job: VisibleJob,
     next_seq: u64,
     read: VecDeque<Frame>,
     run: Option<JobWatch>,
-    /// Whether nothing comes behind what is recorded.
+    /// Whether nothing will follow the recorded frames.
     is_over: bool,
-    /// How often it has found nothing new.
+    /// The number of consecutive polls that found no new frames.
     looks: u32,
     /// Whether the last update reported an outage.
     is_delayed: bool,
 }
 
 impl Watching {
-    /// Begins with frame `from_seq` of a job.
+    /// Starts watching at frame `from_seq`.
     pub(super) fn new(job: VisibleJob, from_seq: u64) -> Self {
         let next_seq = from_seq.max(1);
-        // Taken at once where there is one, for its pieces of answers are told to none who comes later.
+        // Subscribe to a local run immediately, because live text is not replayed to late subscribers.
         let run = job.leads().run(job.id(), next_seq).map(JobWatch::paced);
         Self {
             job,
@@ -60,7 +61,7 @@ impl Watching {
         }
     }
 
-    /// All of it, one after the other.
+    /// Converts the watcher into a stream, which includes live text from other nodes.
     pub(super) fn updates(self) -> JobUpdates {
         let remote = match self.job.leads() {
             Leads::Own(shared) if shared.cluster.is_shared() => {
@@ -137,13 +138,13 @@ impl Watching {
             match self.job.following(self.next_seq, self.looks).await? {
                 Following::Run(run) => self.run = Some(run.paced()),
                 Following::More => self.looks = self.looks.wrapping_add(1),
-                // What was written before it stopped is read first.
+                // Loop once more, to read the frames that were written before the job stopped.
                 Following::Nothing => self.is_over = true,
             }
         }
     }
 
-    /// How the job stands.
+    /// Returns the job's current status as the stream's final update.
     async fn end(&self) -> Result<JobEnd, UserError> {
         let row = self.job.row().await?;
         let untold = self.job.leads().untold_end(self.job.id());

@@ -1,6 +1,8 @@
-//! Why a job does not move: gathers what is known of it, here and in the daemon that leads it. The [reasons] follow from that.
+//! The `job why` diagnosis: gathers facts about a job, here or on the node that runs it, from which [`reasons`] derives
+//! why it is not progressing.
 //!
-//! Its tasks are read only where they have a say, page by page, and few of them are kept: there may be a hundred thousand.
+//! A job may have a hundred thousand tasks, so they are read only if relevant, page by page, and only a few are
+//! retained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,13 +25,13 @@ use super::{Shared, peers, suspects};
 mod open_calls;
 mod reasons;
 
-/// Tasks that are read at once. Beside another process each read may cost a walk over the journal.
+/// Number of tasks in one read. While another process writes, each read may cost a scan of the journal.
 const PAGE_ROWS: u64 = 10_000;
 
-/// The longest wait for the owner of a job to explain it.
+/// The timeout for the explanation from a job's owner.
 const OWNER_WAIT: Duration = Duration::from_secs(3);
 
-/// Why a job of a caller does not move. Its owner knows best, if it responds.
+/// Explains why a caller's job is not progressing. Prefers the explanation of the job's owner, if that node responds.
 pub(super) async fn explain(wall: &Wall, job_id: JobId) -> Result<Why, UserError> {
     if let Leads::Own(shared) = wall.pass(job_id).await?.leads()
         && let Some(owner) = shared.remote_owner(job_id).await?
@@ -43,14 +45,14 @@ pub(super) async fn explain(wall: &Wall, job_id: JobId) -> Result<Why, UserError
     explain_here(wall, job_id).await
 }
 
-/// Explains a job with what this process knows.
+/// Explains a job using only this process's information.
 pub(super) async fn explain_here(wall: &Wall, job_id: JobId) -> Result<Why, UserError> {
     let mut job = wall.row(job_id).await?;
     let visible = wall.pass(job_id).await?;
     let leads = visible.leads();
     let mut led = led_by(wall, leads, &job).await?;
     if matches!(led, Led::Not(_)) && !job.status.is_terminal() {
-        // Its run may have ended behind the first look, and has said how; or another one has begun.
+        // Read again: since the first read, the run may have ended and recorded how, or another may have started.
         job = visible.row().await?;
         led = led_by(wall, leads, &job).await?;
     }
@@ -86,7 +88,7 @@ pub(super) async fn explain_here(wall: &Wall, job_id: JobId) -> Result<Why, User
     Ok(facts.why())
 }
 
-/// Whether a lead works on a job.
+/// Determines whether a job has a lead.
 async fn led_by(wall: &Wall, leads: &Leads, job: &JobRow) -> Result<Led, UserError> {
     let Leads::Own(shared) = leads else {
         let is_led = wall.view(job.job_id).await?.is_led;
@@ -101,7 +103,7 @@ async fn led_by(wall: &Wall, leads: &Leads, job: &JobRow) -> Result<Led, UserErr
         return Ok(Led::Soon(room(shared, row, wall.caller()).await?));
     }
     let problem = leads.untold_end(job.job_id).and_then(|end| end.problem);
-    // What is wrong with the machine is for its owner.
+    // Only the machine's owner sees the details of a local fault.
     Ok(Led::Not(if wall.caller().is_owner {
         problem
     } else {
@@ -109,7 +111,7 @@ async fn led_by(wall: &Wall, leads: &Leads, job: &JobRow) -> Result<Led, UserErr
     }))
 }
 
-/// Why the daemon does not go on with a job yet.
+/// Determines why a due job has not started yet.
 async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room, UserError> {
     let cluster = &shared.cluster;
     let tenant = &row.tenant;
@@ -145,7 +147,7 @@ async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room,
     })
 }
 
-/// Reads the tasks of a job; `blocked` are those with a call that waits for a person.
+/// Summarizes a job's tasks. `blocked` contains the tasks with a call that waits for a person.
 async fn tasks(job: &VisibleJob, blocked: &BTreeSet<TaskId>) -> Result<SeenTasks, StoreError> {
     let mut seen = SeenTasks::default();
     let mut from = 0;
@@ -166,7 +168,7 @@ async fn tasks(job: &VisibleJob, blocked: &BTreeSet<TaskId>) -> Result<SeenTasks
     }
 }
 
-/// Most agents that a job has at work at once.
+/// Returns the job's limit on concurrent agents.
 async fn workers_max(job: &VisibleJob) -> Result<u64, StoreError> {
     let spec = job.spec().await?;
     let most = spec.map_or_else(|| WorkSpec::default().workers_max, |spec| spec.work.workers_max);

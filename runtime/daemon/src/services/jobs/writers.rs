@@ -1,4 +1,5 @@
-//! Waiting for a job's writes: those of an interrupted turn, and those of another run of a keyed table.
+//! Waiting for a job's pending writes: the writes of an interrupted conversation turn, or of another run of the same
+//! keyed table.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use super::{JobService, Shared, commands};
 
 const TOPIC: &str = "interrupt";
 
-/// The time between two looks at a rival.
+/// The interval between checks of the rival run.
 const RIVAL_POLL: Duration = Duration::from_secs(1);
 
 impl JobService {
@@ -26,7 +27,7 @@ impl JobService {
         });
     }
 
-    /// Keeps a running job from starting writes, and returns whether it has one in flight.
+    /// Prevents a running job from starting writes, and returns whether it has one in flight.
     pub(crate) async fn interrupt(&self, job_id: JobId) -> Result<bool, UserError> {
         let shared = &self.shared;
         // The owner may have died, or run an older version.
@@ -62,7 +63,7 @@ fn rival_of(job: &JobRow) -> Option<JobId> {
         .rival_table()
 }
 
-/// Resumes a job that has paused for another run of its table, once that run is out of the way.
+/// Resumes a job that paused for another run of its table, once that run no longer blocks it.
 pub(super) async fn resume_after_rival(shared: Weak<Shared>, job_id: JobId) {
     while let Some(shared) = shared.upgrade()
         && waits_for_rival(shared, job_id).await.unwrap_or(true)

@@ -1,4 +1,4 @@
-//! Keys in a cluster: following other nodes' changes, and creating the first admin's key once.
+//! API keys in a cluster: applying other nodes' changes, and creating the first admin's key exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,28 +14,29 @@ use tokio::time::sleep;
 use super::{Keys, Shared};
 use crate::services::cluster::Cluster;
 
-/// The least time between two checks for new keys. It bounds the queries that invalid keys cause.
+/// The minimum interval between checks for new keys, which limits the queries that invalid keys can cause.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The row that names the node that is creating the first admin's key. No key id has a space.
+/// The name of the row that identifies the node that is creating the first admin's key. Key ids contain no space, so it
+/// cannot collide.
 const CREATOR: &str = "first admin";
 
-/// The checks for keys that this node does not know yet. Requests that wait at the same time share one.
+/// The state of the checks for keys that this node has not cached yet. Concurrent requests share one check.
 #[derive(Default)]
 pub(super) struct Checks {
-    /// The number of checks that were started.
+    /// The number of checks started so far.
     pub(super) started: AtomicU64,
     last: Mutex<LastCheck>,
 }
 
 #[derive(Default)]
 struct LastCheck {
-    /// The earliest start of the next one.
+    /// The earliest time at which the next check may start.
     next_at: Duration,
-    /// The number of the last one that ended.
+    /// The number of the last completed check.
     number: u64,
     failure: Option<UserError>,
-    /// The control version of the keys that it loaded.
+    /// The control version of the keys that were last loaded.
     version: Option<u64>,
 }
 
@@ -52,7 +53,7 @@ impl Keys {
 }
 
 impl Shared {
-    /// Learns every change of keys that was stored before this call.
+    /// Loads every key change that was stored before this call.
     pub(super) async fn catch_up(&self, cluster: &Cluster) -> Result<(), UserError> {
         let earlier = self.checks.started.load(Ordering::SeqCst);
         let mut last = self.checks.last.lock().await;
@@ -84,7 +85,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Runs work with current keys, while no other live node does.
+    /// Runs `work` with up-to-date keys, under a lock that excludes all other live nodes.
     pub(super) async fn as_creator<T>(
         &self,
         work: impl Future<Output = Result<T, UserError>>,
@@ -120,7 +121,7 @@ impl Shared {
                 break version + 1;
             }
         };
-        // After a failure the node does not start, and its claim ends with its membership.
+        // On failure the node does not start, and its lock ends with its membership.
         self.reload().await?;
         let done = work.await?;
         let value = Vec::new();

@@ -1,9 +1,9 @@
-//! Who calls with a token of an identity provider, beside those who call with a key of this daemon.
+//! Authentication by an identity provider's tokens, in addition to the daemon's API keys.
 //!
-//! The tenant and the role come from signed claims, by the rules of the configuration as they are now. Which keys of a
-//! provider count and when it is asked is decided in [`key_set`], whom a token stands for in [`token`]; here a request waits
-//! for a provider, for some seconds at most. Accepted tokens are not remembered: a check costs less than a request, and so
-//! each one ends when its time is over.
+//! The tenant and role come from signed claims, mapped by the current configuration. [`key_set`] decides which of a
+//! provider's keys are valid and when to fetch them, and [`token`] whom a token identifies. This module makes a request
+//! wait for a provider, for a few seconds at most. Accepted tokens are not cached: verification costs less than a
+//! request, and each token then expires on time.
 
 mod claims;
 mod jwk;
@@ -33,7 +33,7 @@ use provider::Provider;
 use refusal::{Refusal, Rejection};
 use userinfo::Userinfo;
 
-/// Keys and tokens, as callers come with them. Clones are the same.
+/// Authenticates callers by API key or token. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct KeysAndTokens(Arc<Shared>);
 
@@ -41,13 +41,13 @@ struct Shared {
     keys: Keys,
     serve: LiveConfig,
     clock: Arc<dyn Clock>,
-    /// By their issuers.
+    /// The identity providers, by issuer.
     providers: Mutex<BTreeMap<String, Arc<Provider>>>,
     userinfo: Userinfo,
 }
 
 impl KeysAndTokens {
-    /// Over the keys of a daemon, with the providers that its configuration names. Called within a runtime.
+    /// Creates an authenticator from a daemon's keys and configured providers. Must be called within a tokio runtime.
     pub(crate) fn new(keys: Keys, serve: LiveConfig, clock: Arc<dyn Clock>) -> Self {
         let callers = Self(Arc::new(Shared {
             keys,
@@ -60,8 +60,8 @@ impl KeysAndTokens {
         callers
     }
 
-    /// Lets go of the providers that the configuration does not name any more, and has new ones asked at once: a command gives
-    /// up sooner than a provider may take to answer.
+    /// Drops the providers that are no longer configured, and starts fetching the keys of new ones immediately, because
+    /// a CLI command may time out before a provider responds.
     pub(crate) fn change(&self) {
         let serve = self.0.serve.now();
         let is_named = |issuer: &String| serve.oidc.values().any(|config| config.issuer == *issuer);
@@ -71,10 +71,10 @@ impl KeysAndTokens {
         }
     }
 
-    /// Whether the keys of each provider can be read.
+    /// Reports whether each provider's keys can be fetched.
     pub(crate) async fn health(&self) -> Vec<IdentityProvider> {
         let serve = self.0.serve.now();
-        // All are asked before the first answer is waited for.
+        // Start all providers before waiting for the first.
         let providers: Vec<(&String, Arc<Provider>)> = serve
             .oidc
             .iter()
@@ -115,7 +115,7 @@ impl Shared {
         metrics::counter!(TOKENS, "outcome" => outcome).increment(1);
         found.map_err(|rejection| {
             let code = match rejection.refusal {
-                // It may be good. Its caller is to come again with it, and not to get another one.
+                // The token may be valid, so the caller should retry with it rather than get a new one.
                 Refusal::Away => &codes::SERVER_BUSY,
                 _ => &codes::CALLER_UNKNOWN,
             };
@@ -137,7 +137,7 @@ impl Shared {
             }
         };
         let mut verified = match check() {
-            // The provider may have a new key since it was last asked.
+            // The provider may have added a key since the last fetch.
             Err(Rejection {
                 refusal: Refusal::Key | Refusal::Away,
                 ..
@@ -159,7 +159,7 @@ impl Shared {
         })
     }
 
-    /// The provider behind an issuer that the configuration names.
+    /// Returns the provider of a configured issuer, starting it if necessary.
     fn provider(&self, issuer: &str) -> Arc<Provider> {
         let mut providers = self.providers();
         let provider = providers

@@ -1,8 +1,8 @@
-//! Changing what was learned, as one caller may.
+//! The [`KnowledgeControl`] implementation, which limits the changes that each caller may make.
 //!
-//! A tombstone, and a fact that is handed in, count for every tenant of the node. So a caller of one tenant revokes only
-//! what its tenant alone has said, and hands in no facts: an export says itself in whose names they are. Nor does it say
-//! anything to all: agents do what signals tell them, with the tools and the documents of their own tenant.
+//! Tombstones and imported facts apply to every tenant of the node. A caller that is limited to one tenant may
+//! therefore revoke only what its tenant alone contributed, and may not import, because an export declares its own
+//! authors. Nor may it share publicly, because agents follow signals with the tools and documents of their own tenant.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,14 +36,14 @@ use super::reads::not_found;
 use super::{Look, Shared};
 use crate::services::trail::Asked;
 
-/// The knowledge of a caller, to be changed.
+/// One caller's handle for changing the knowledge base.
 pub(super) struct Control {
     caller: Caller,
     handle: KnowledgeHandle,
     shared: Arc<Shared>,
 }
 
-/// What a caller takes out of use.
+/// A revocation that the caller is permitted to make.
 struct Revoking {
     what: Revocation,
     /// The signals that the caller may read; `None` for all.
@@ -51,7 +51,6 @@ struct Revoking {
 }
 
 impl Control {
-    /// What this caller does, by the actor behind the handle.
     pub(super) const fn new(caller: Caller, handle: KnowledgeHandle, shared: Arc<Shared>) -> Self {
         Self {
             caller,
@@ -60,7 +59,7 @@ impl Control {
         }
     }
 
-    /// Whether the caller answers for all tenants.
+    /// Whether the caller may act for all tenants.
     const fn is_steward(&self) -> bool {
         self.caller.tenant.is_none() || self.caller.is_owner
     }
@@ -106,7 +105,7 @@ impl Control {
         })
     }
 
-    /// For a scope that nothing is known to read, returns that of the role with its name, or else a warning.
+    /// If no run or role is known to read `scope`, returns the scope of the role with that name, or else a warning.
     async fn readers_of(&self, scope: &ScopePath) -> Result<(Option<ScopePath>, Option<String>), UserError> {
         let tenant = self.caller.acting_tenant();
         if scope.as_str() == DEFAULT_KIND || self.handle.has_runs(scope.clone(), &tenant).await? {
@@ -173,7 +172,7 @@ impl Control {
         Ok(Consolidation { jobs })
     }
 
-    /// Of these signals, those that the caller may read.
+    /// Filters `signals` to the ones that the caller may read.
     async fn seen_of(&self, signals: Vec<SignalId>) -> Result<Vec<SignalId>, UserError> {
         match &self.caller.tenant {
             Some(tenant) if !signals.is_empty() => Ok(self.handle.readable(signals, tenant).await?),
@@ -234,7 +233,7 @@ impl Control {
         self.reach_of(RevokeReport { revoked, exposed }, seen).await
     }
 
-    /// Follows revoked signals through the caller's jobs, and asks the other nodes.
+    /// Traces revoked signals through the caller's jobs, and queries the other nodes.
     async fn reach_of(
         &self,
         mut report: RevokeReport,
@@ -244,7 +243,7 @@ impl Control {
             report.revoked.signals.retain(|signal| seen.contains(signal));
         }
         let mut reach = reach::of(&report, self.shared.arguments.jobs.as_deref(), &self.caller).await?;
-        // Other nodes count the runs of all tenants, which one tenant is not told of.
+        // Other nodes count the runs of all tenants, which a single tenant may not see.
         if let Some(fleet) = self.shared.arguments.fleet.as_deref()
             && self.caller.tenant.is_none()
         {
@@ -253,7 +252,7 @@ impl Control {
         Ok(reach)
     }
 
-    /// Puts on record what the caller is about to change.
+    /// Records the caller's intended change in the audit log.
     async fn record(&self, command: &str, object: &str) -> Result<Asked, UserError> {
         let arguments = &self.shared.arguments;
         let Some(control) = &arguments.control else {
@@ -294,7 +293,7 @@ impl Control {
         let size = format!("an export of {} bytes", export.len());
         let asked = self.record("knowledge import", &size).await?;
         let handle = self.handle.clone();
-        // Reading it takes a while where it is large, and the loops of the runtime must not wait for that.
+        // Parsing a large export is slow, and must not block the async runtime.
         let taking = tokio::task::spawn_blocking(move || Handle::current().block_on(handle.import(&export)));
         let taken = match taking.await {
             Ok(Ok(taken)) => Ok(taken),
@@ -358,8 +357,7 @@ impl KnowledgeControl for Control {
     }
 }
 
-/// What a tenant revokes of its own, among everything that is held. Refused where another tenant would lose something by
-/// it.
+/// Resolves a revocation to a tenant's own signals in the whole base. Fails if another tenant would lose anything.
 fn own_alone(base: &mut KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Result<Revoking, UserError> {
     let (tenant, name) = by;
     let is_meant = |signal: &Signal| match what {
@@ -411,7 +409,7 @@ fn own_alone(base: &mut KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Resu
         Revoked::Node(node) => of_node(node, Some(tenant))?,
         _ => Revocation::Signals(named.into_iter().collect()),
     };
-    // What was made of them goes with them.
+    // Signals derived from the revoked ones are revoked too.
     let reached = lineage::reach(base.replica(), &revocation);
     if !reached.is_disjoint(&of_others) {
         let because =
@@ -424,7 +422,7 @@ fn own_alone(base: &mut KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Resu
     })
 }
 
-/// Everything of the node with this number, for a tenant or for all.
+/// Builds the revocation of everything from the node with this hexadecimal number, for one tenant or for all.
 fn of_node(number: &str, tenant: Option<u128>) -> Result<Revocation, UserError> {
     let node = u64::from_str_radix(number, 16).map_err(|_| {
         let message = format!("invalid node number `{number}`: expected hexadecimal digits");
@@ -433,7 +431,7 @@ fn of_node(number: &str, tenant: Option<u128>) -> Result<Revocation, UserError> 
     Ok(Revocation::Node { node, tenant })
 }
 
-/// Refuses what concerns more tenants than the caller's.
+/// Returns the error for a change that would affect tenants other than the caller's.
 fn of_one_tenant(name: &str, because: &str) -> UserError {
     let message = format!("{name} is limited to one tenant, but {because}: use an API key for all tenants");
     UserError::new(&codes::CALLER_REFUSED, message)

@@ -1,4 +1,5 @@
-//! The three calls of external agents: validation, the class of evidence, and the node that handles a receipt.
+//! The `recall`, `outcome` and `propose` calls of external agents: validation, evidence classes, and routing to the
+//! node that issued a receipt.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -21,7 +22,7 @@ use super::KnowledgeServiceArguments;
 use crate::entropy;
 use crate::services::gc::links::{Link, receipt_in};
 
-/// The calls of one caller.
+/// Handles the external agent calls of one caller.
 #[derive(Clone, Copy)]
 pub(super) struct ExternalCalls<'a> {
     pub(super) caller: &'a Caller,
@@ -30,7 +31,8 @@ pub(super) struct ExternalCalls<'a> {
 }
 
 impl ExternalCalls<'_> {
-    /// `response` names an earlier response of the model endpoint, whose receipt is used again if it has one.
+    /// Recalls lessons for a task. `response` identifies an earlier response of the model endpoint, whose receipt is
+    /// reused if it has one.
     pub(super) async fn recall(
         self,
         query: RecallQuery,
@@ -62,7 +64,8 @@ impl ExternalCalls<'_> {
             Some(response) => self.receipt_of(response).await?,
             None => has_episode.then_some(recall.ask.receipt_id),
         };
-        // The link comes first, so that no receipt is without one. If the earlier receipt has expired, there is a new one.
+        // Link the users first, so that no receipt exists without its link. If the earlier receipt has expired, the
+        // recall issues a new one.
         let expected = earlier.unwrap_or(recall.ask.receipt_id);
         self.link_users(&users, expected).await?;
         let recalled = self.handle.recall_external(recall, earlier).await?;
@@ -93,7 +96,7 @@ impl ExternalCalls<'_> {
         Ok(())
     }
 
-    /// Returns the receipt that is the id of a recorded response.
+    /// Returns the receipt contained in the id of a recorded response.
     async fn receipt_of(self, response: Digest) -> Result<Option<ReceiptId>, UserError> {
         let Some(store) = &self.arguments.jobs else {
             return Ok(None);
@@ -229,7 +232,8 @@ impl ExternalCalls<'_> {
         Err(UserError::new(&codes::CALLER_REFUSED, message))
     }
 
-    /// Runs a call on the node that issued its receipt. In a cluster, any node stands in for one that does not respond.
+    /// Runs a call on the node that issued its receipt. In a cluster, this node handles it instead if the issuer does
+    /// not respond.
     async fn call(self, receipt: ReceiptToken, request: ReceiptRequest) -> Result<ReceiptResult, UserError> {
         let call = ReceiptCall {
             receipt,

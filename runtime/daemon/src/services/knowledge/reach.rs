@@ -1,4 +1,5 @@
-//! What a revocation has reached: signals, the runs that were shown them, and what those runs made and did.
+//! The impact of a revocation: the revoked signals, the runs that were shown them, and those runs' artifacts and tool
+//! calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use anthill_knowledge::RevokeReport;
 /// Tasks of one job, each with the revoked signals that its agents were shown.
 type Shown = BTreeMap<TaskId, BTreeSet<SignalId>>;
 
-/// Follows a revocation through the journals of the caller's jobs, where any job was run.
+/// Traces a revocation through the journals of the caller's jobs, if there is a job store.
 pub(super) async fn of(
     report: &RevokeReport,
     jobs: Option<&dyn Store>,
@@ -46,10 +47,10 @@ pub(super) async fn of(
     Ok(reach)
 }
 
-/// What the other nodes say that these signals have reached there; nothing where there are none.
+/// Queries the other nodes for the impact of these signals there. Returns `None` if there are no other nodes.
 pub(super) async fn elsewhere(signals: &[SignalId], fleet: &dyn FleetQuestions) -> Option<ReachElsewhere> {
     let mut answers: BTreeMap<String, Result<(u64, u64), String>> = BTreeMap::new();
-    // Also where there is no signal: the nodes are counted.
+    // Send at least one query even without signals, so that the nodes are counted.
     for part in 0..signals.len().div_ceil(PeerQuestion::SIGNALS_MAX).max(1) {
         let asked = signals.iter().skip(part * PeerQuestion::SIGNALS_MAX);
         let signals = asked.take(PeerQuestion::SIGNALS_MAX).copied().collect();
@@ -83,7 +84,7 @@ pub(super) async fn elsewhere(signals: &[SignalId], fleet: &dyn FleetQuestions) 
     Some(elsewhere)
 }
 
-/// Whether a job is there for the caller. One that sees all tenants is told of runs whose job is gone, too.
+/// Whether the caller may see a job. A caller with access to all tenants also sees runs whose job was removed.
 async fn is_visible(store: &dyn Store, caller: &Caller, job_id: JobId) -> Result<bool, StoreError> {
     if caller.tenant.is_none() {
         return Ok(true);

@@ -1,4 +1,4 @@
-//! Looking at what was learned, as one caller may.
+//! The [`KnowledgeReads`] implementation, limited to the knowledge that one caller may see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,24 +27,23 @@ use anthill_signals::facts::replica::notes;
 
 use super::{Look, Shared};
 
-/// Rows of an answer where no limit is given.
+/// The default number of rows in a response.
 const ROWS: u32 = 50;
 
-/// Most rows of an answer.
+/// Maximum number of rows in a response.
 pub(super) const ROWS_MAX: u32 = 100_000;
 
-/// The knowledge of a caller.
+/// One caller's read access to the knowledge base.
 pub(super) struct Reads {
     shared: Arc<Shared>,
-    /// The tenant whose part of the knowledge there is for the caller; `None` for all of it.
+    /// The tenant to whose knowledge the caller is limited; `None` for no limit.
     sees: Option<TenantId>,
-    /// The tenant for which it asks.
+    /// The tenant for which the caller acts.
     acts_for: TenantId,
     role: Role,
 }
 
 impl Reads {
-    /// What there is for this caller.
     pub(super) fn new(caller: &Caller, shared: Arc<Shared>) -> Self {
         Self {
             shared,
@@ -54,7 +53,7 @@ impl Reads {
         }
     }
 
-    /// Has something read; the closure is given the number of the tenant for which it is read.
+    /// Runs `read` on the caller's view, passing the number of the tenant for which the caller acts.
     async fn look<T: Send + 'static>(
         &self,
         read: impl FnOnce(&mut Look, u128) -> Result<T, UserError> + Send + 'static,
@@ -156,9 +155,9 @@ impl KnowledgeReads for Reads {
 
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>> {
         let tenant = Origin::tenant_number(&self.acts_for);
-        // Agents have the lower roles, and may not read the tasks of others.
+        // Agents use the lower roles, and may not read the tasks of others.
         let has_tasks = self.role >= Role::Operator;
-        // The facts are chosen one by one here, for a reader on another node, so they are looked for among all.
+        // Use the unrestricted view, because the facts that another node may read are selected individually below.
         Box::pin(self.shared.look(None, None, move |look| {
             let known = stamps_in(&known)?;
             let mut facts = look.report.base.shared(tenant);
@@ -180,7 +179,7 @@ fn sum(arms: impl Iterator<Item = ArmReports>) -> ArmReports {
     })
 }
 
-/// How many rows are asked for.
+/// Returns the filter's validated row limit.
 fn rows_max(filter: &SignalFilter) -> Result<usize, UserError> {
     let limit = filter.limit.unwrap_or(ROWS);
     if !(1..=ROWS_MAX).contains(&limit) {
@@ -200,12 +199,12 @@ fn fits(row: &SignalRow, filter: &SignalFilter) -> bool {
             .is_none_or(|beginning| row.signal.to_string().starts_with(beginning.as_str()))
 }
 
-/// The same answer for a signal that no origin has proposed and for one that there is for others alone.
+/// Returns the error for an unknown signal, which is also used for one that only other tenants may read.
 pub(super) fn not_found(signal: SignalId) -> UserError {
     UserError::new(&codes::SIGNAL_NOT_FOUND, format!("no such signal `{signal}`"))
 }
 
-/// What a signal does as a guard on this node; nothing where it is none that is in force.
+/// Returns a signal's status as a guard on this node, or `None` if it is not an active guard.
 fn standing(look: &Look, of: (u128, SignalId), mode_max: GuardMode) -> Option<GuardStanding> {
     let (tenant, signal) = of;
     let book = look.report.base.guards(tenant, mode_max, look.now);
@@ -221,11 +220,11 @@ fn standing(look: &Look, of: (u128, SignalId), mode_max: GuardMode) -> Option<Gu
     })
 }
 
-/// The models of which a scope knows something, with their prices by the configuration of this node.
+/// Returns the models for which a scope has evidence, with this node's configured prices.
 fn models(models: &dyn Models, base: &KnowledgeBase, scope: &ScopePath) -> Vec<ModelOption> {
     let known = base.models_known(scope).into_iter();
     let option = known.map(|(model, bundle)| ModelOption {
-        // A model that this node does not have is told without a price.
+        // A model that this node lacks is reported without a price.
         price: models.provider(&model).ok().and_then(|own| own.price(&model)),
         model,
         bundle,
@@ -237,8 +236,8 @@ fn models(models: &dyn Models, base: &KnowledgeBase, scope: &ScopePath) -> Vec<M
     option.collect()
 }
 
-/// Figures that JSON can carry: what is no number would arrive as none, or spoil the whole answer. What cannot be
-/// estimated is not known.
+/// Replaces non-finite statistics with `None`. JSON cannot represent them, so they would arrive as `null` or invalidate
+/// the whole response.
 fn finite(stats: Stats) -> Stats {
     let interval =
         |of: Option<Interval>| of.filter(|of| [of.mean, of.low, of.high].into_iter().all(f64::is_finite));
@@ -252,8 +251,8 @@ fn finite(stats: Stats) -> Stats {
     }
 }
 
-/// By what the facts of an export are known; nothing without one. How far its streams go would not do: what other nodes have
-/// written comes in any order, and an earlier fact may have come since.
+/// Returns the stamps that identify the facts of an export, which may be empty. The highest position of each stream
+/// would not suffice: other nodes' facts arrive in any order, so an earlier one may have arrived since.
 fn stamps_in(export: &[u8]) -> Result<BTreeSet<(Stream, u64)>, UserError> {
     if export.is_empty() {
         return Ok(BTreeSet::new());

@@ -1,7 +1,7 @@
-//! The jobs in which a model writes lessons: reflection on outcomes, and consolidation.
+//! Jobs in which a model writes lessons: reflection on outcomes, and consolidation.
 //!
-//! They are ordinary jobs of the tenant, so its budgets, holds and allowed models apply. A job's parameters say where its lesson
-//! belongs, so the lesson is added after a restart as well.
+//! They are ordinary jobs of the tenant, so its budgets, holds and allowed models apply. A job's parameters record
+//! where its lesson belongs, so the lesson is added even after a restart.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,25 +38,25 @@ mod texts;
 /// The submitter of these jobs. No key or token has this name.
 const SUBMITTER: &str = "reflection";
 
-/// A lower score is a failure.
+/// The minimum score that counts as a success.
 const SUCCESS_MIN: f64 = 0.5;
 
-/// Most failures that are remembered, to be paired with a later success at the same task.
+/// Maximum number of failures that are remembered for pairing with a later success at the same task.
 const FAILURES_MAX: usize = 1024;
 
-/// Most jobs of one round of consolidation, so that it leaves room for reflection.
+/// Maximum number of jobs in one round of consolidation, which leaves capacity for reflection.
 const ROUND_JOBS_MAX: usize = 16;
 
 /// The window of `jobs_per_hour`, and the default time after which a job is cancelled.
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// The time between two checks of a paused job.
+/// The interval between checks of a paused job.
 const PAUSED_POLL: Duration = Duration::from_secs(10);
 
-/// The newest jobs among which a starting daemon looks for lessons that it has not added.
+/// The number of recent jobs that a starting daemon searches for lessons that were not added yet.
 const RECOVERED_JOBS: usize = 1000;
 
-/// Submits the jobs and adds their lessons.
+/// The service that submits reflection jobs and adds their lessons.
 pub struct Reflection {
     config: ReflectionConfig,
     jobs: JobService,
@@ -68,16 +68,16 @@ pub struct Reflection {
 
 #[derive(Default)]
 struct State {
-    /// The jobs of the last hour.
+    /// The start time and tenant of each job of the last hour.
     started: VecDeque<(u64, TenantId)>,
-    /// Jobs that are not followed yet.
+    /// Jobs that are not being watched yet.
     new: Vec<JobId>,
     failures: VecDeque<(Digest, ReceiptId, Params)>,
     /// The groups that were submitted for consolidation. Some of them yield no lesson.
     rewritten: BTreeSet<Vec<SignalId>>,
 }
 
-/// The parameters of a job.
+/// The parameters of a reflection job.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Params {
     kind: Option<ScopePath>,
@@ -89,12 +89,14 @@ struct Params {
     /// Whether `tried` is the record of a job's task, which may have succeeded.
     #[serde(default)]
     is_record: bool,
-    /// The lessons to consolidate, with their IDs in `parents`; or those that the task was shown, with their IDs in `shown`.
+    /// Either the lessons to consolidate, whose ids are in `parents`, or the lessons that the task was shown, whose ids
+    /// are in `shown`.
     lessons: Vec<String>,
     parents: Vec<SignalId>,
     #[serde(default)]
     shown: Vec<SignalId>,
-    /// The jobs and recalls whose text it has. Erasure reads them here, because their links are saved after the job has begun.
+    /// The jobs and recalls whose text this job contains. Erasure reads them here, because their links are saved only
+    /// after the job has started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     sources: Vec<JobId>,
 }
@@ -120,8 +122,8 @@ impl Reflection {
         self.config.consolidate_every.duration()
     }
 
-    /// Starts a job for a failure that comes with details, or for a success at a task that failed before.
-    /// Returns it with the receipts whose text it has.
+    /// Starts a job for a failure that comes with details, or for a success at a task that failed before. Returns its
+    /// id and the receipts whose text it contains.
     pub(super) async fn reflect(
         &self,
         task: RecalledTask,
@@ -181,18 +183,19 @@ impl Reflection {
             .map(|job_id| Some((job_id, receipts)))
     }
 
-    /// Adds the lessons that a run was shown, which the model may replace. Examples are no rules to refine.
+    /// Adds the lessons that a run was shown, which the model may replace. Examples are not offered for replacement,
+    /// because they are not rules.
     async fn add_shown_lessons(&self, params: &mut Params, receipt: ReceiptId) -> Result<(), UserError> {
         let shown = self.knowledge.shown_lessons(receipt).await?.into_iter();
         let (examples, rules): (Vec<_>, Vec<_>) =
             shown.partition(|(_, text)| text.starts_with(EXAMPLE_PREFIX));
         (params.shown, params.lessons) = rules.into_iter().map(|(id, text)| (id, excerpt(&text))).unzip();
-        // A transcript has them too, so their erasure must find this job.
+        // A transcript contains the examples too, so erasing them must find this job.
         params.shown.extend(examples.into_iter().map(|(id, _)| id));
         Ok(())
     }
 
-    /// Starts a job for each group that has had none, as far as the limits allow.
+    /// Starts a job for each group that has not had one, within the limits.
     pub(super) async fn consolidate(
         &self,
         tenant: &TenantId,
@@ -204,7 +207,7 @@ impl Reflection {
             if jobs.len() == ROUND_JOBS_MAX || self.state().rewritten.contains(&parents) {
                 continue;
             }
-            // With this key, the nodes of a cluster share one job.
+            // This idempotency key makes the nodes of a cluster share one job.
             let key = Digest::of_parts(parents.iter().map(|id| &id.as_bytes()[..])).to_string();
             let params = Params {
                 kind: Some(group.scope),
@@ -214,7 +217,7 @@ impl Reflection {
             };
             match self.submit(tenant, "consolidate", &params, key).await {
                 Ok(job_id) => jobs.push(job_id),
-                // It had a job under another configuration.
+                // The group already had a job under a different configuration.
                 Err(problem) if problem.code == &codes::SUBMISSION_DIFFERS => {}
                 Err(problem) if jobs.is_empty() => return Err(problem),
                 Err(_) => break,
@@ -271,7 +274,7 @@ impl Reflection {
         Ok(())
     }
 
-    /// Adds the lesson of each job when it has ended, for as long as it is polled.
+    /// Adds each job's lesson when the job ends. Runs for as long as it is polled.
     pub(super) async fn collect(&self) {
         let filter = JobFilter {
             skips_calls: true,

@@ -1,4 +1,4 @@
-//! Rollouts as one caller may start, steer and read them.
+//! The [`RolloutControl`] implementation, through which one caller starts, controls and reads rollouts.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use anthill_text::line::shortened;
 use super::record::{Record, Subject};
 use super::{Rollouts, lock};
 
-/// Maximum characters of the reason for an abort.
+/// Maximum number of characters in the reason for an abort.
 const REASON_CHARS_MAX: usize = 500;
 
-/// The rollouts of one caller.
+/// One caller's handle for rollouts.
 pub(crate) struct RolloutDesk {
     pub(super) rollouts: Arc<Rollouts>,
     pub(super) caller: Caller,
@@ -29,7 +29,8 @@ pub(crate) struct RolloutDesk {
 }
 
 impl Rollouts {
-    /// Returns a caller's rollouts, which are also its bundles with a rollback that withdraws what was taught.
+    /// Returns a caller's handle for rollouts. It also wraps `bundles`, so that a rollback withdraws the version's
+    /// lessons.
     pub(crate) fn of(self: &Arc<Self>, caller: &Caller, bundles: Arc<dyn BundleControl>) -> Arc<RolloutDesk> {
         Arc::new(RolloutDesk {
             rollouts: Arc::clone(self),
@@ -53,7 +54,7 @@ fn active<'a>(record: &'a mut Record, name: &str) -> Result<&'a mut Course, User
 }
 
 impl RolloutDesk {
-    /// Returns the bundle that the caller means, if it may steer its rollouts.
+    /// Resolves a bundle name, if the caller may control that bundle's rollouts.
     fn subject(&self, name: &str) -> Result<Subject, UserError> {
         if name.len() > NAME_CHARS_MAX || name.contains(char::is_control) {
             return Err(UserError::new(
@@ -73,7 +74,7 @@ impl RolloutDesk {
         Ok(subject)
     }
 
-    /// Runs a command, and returns the rollout once every node knows it.
+    /// Runs a command, and returns the rollout once every node has applied the change.
     pub(super) async fn command(
         &self,
         subject: &Subject,
@@ -172,7 +173,8 @@ impl RolloutDesk {
         ))
     }
 
-    /// Returns how the rollout of a listed bundle ends after its last stage, once the operator has changed the configuration.
+    /// Returns the final state of a configured bundle's rollout after its last stage, once the operator has changed the
+    /// configuration.
     fn end_of_listed(&self, rollout: &Rollout) -> Option<(RolloutState, &'static str)> {
         let serve = self.rollouts.parts.serve.now();
         let path = |name: &str| serve.bundles.get(name).map(|entry| &entry.resolved);

@@ -1,4 +1,4 @@
-//! Counts the jobs of a rollout as they end.
+//! Counting of a rollout's jobs as they end.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -17,7 +17,8 @@ use crate::metrics;
 /// Maximum number of a job's denied calls that are read.
 const DENIED_MAX: usize = 100;
 
-/// Whether a job has come as far as its version gets it: it has ended, or paused for its budget, its model or its programs.
+/// Whether a job has an outcome that counts for its version: it has ended, or paused because of its budget, its model
+/// or its programs.
 pub(super) fn has_outcome(job: &JobRow) -> bool {
     use ReasonCode::{AwaitingApproval, EffectInDoubt, Held, Interrupted, Unanswered};
     let waits = matches!(
@@ -34,7 +35,7 @@ pub(super) fn score_of(job: &JobRow) -> Option<u64> {
 }
 
 impl Rollouts {
-    /// Returns a job as a tally of one.
+    /// Returns the tally of a single job.
     pub(super) async fn tally(&self, job: &JobRow) -> Result<Tally, StoreError> {
         let filter = CallFilter {
             job_id: Some(job.job_id),
@@ -85,7 +86,7 @@ impl Rollouts {
         }
     }
 
-    /// Counts a job as a failure of the candidate, which has rejected it.
+    /// Counts a job that the candidate rejected as a failure of the candidate.
     pub(in crate::services) async fn rejected(&self, job_id: JobId, trial: Trial) {
         if let Err(problem) = self
             .count(
@@ -121,7 +122,7 @@ impl Rollouts {
             let waiting = ends.entry(subject.clone()).or_default();
             waiting.push((job_id, trial, job, score));
             if waiting.len() > 1 {
-                // The task of the first one writes this one too.
+                // The task that queued the first outcome writes this one too.
                 return Ok(());
             }
         }
@@ -144,7 +145,8 @@ impl Rollouts {
     }
 }
 
-/// A draft that only pretended to write counts neither for nor against its version.
+/// Returns the trial for which a job counts. A draft whose writes were only recorded counts neither for nor against its
+/// version.
 pub(super) fn trial_of(job: &JobRow) -> Option<Trial> {
     job.provenance
         .as_ref()?

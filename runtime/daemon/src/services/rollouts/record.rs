@@ -11,7 +11,7 @@ use crate::services::bundles::Versions;
 /// Maximum number of withdrawn versions that are remembered for nodes that are down.
 const WITHDRAWN_MAX: usize = 100;
 
-/// A bundle that a tenant has pushed, or one that the operator has listed.
+/// The bundle that a rollout applies to: one that a tenant has pushed, or one in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     pub(super) tenant: Option<TenantId>,
@@ -40,7 +40,7 @@ impl Subject {
     }
 }
 
-/// The value of a row, as JSON.
+/// A bundle's rollout row, stored as JSON.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
@@ -48,7 +48,8 @@ pub(super) struct Record {
     /// The addresses of the stable version and the candidate, if they were pushed.
     pub(super) addresses: Option<[Digest; 2]>,
     pub(super) samples: Vec<Sample>,
-    /// Versions, with how often each was withdrawn. One that is put in use again teaches under a new key.
+    /// Withdrawn versions, with the number of times that each was withdrawn. A version that is put back in use records
+    /// its lessons under a new key.
     pub(super) withdrawn: Vec<(Digest, u32)>,
 }
 
@@ -56,7 +57,7 @@ pub(super) struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sample {
     pub(super) live: JobId,
-    /// The most that the shadow may cost, or what it did cost once it has ended.
+    /// The shadow's maximum cost, or its actual cost once it has ended.
     pub(super) usd_micro: u64,
     pub(super) has_ended: bool,
     /// Why the candidate rejected the job.
@@ -69,7 +70,8 @@ impl Record {
         self.course.as_ref().filter(|course| course.rollout.is_active())
     }
 
-    /// Identifies the candidate: a pushed one by its address, and a listed one, which has none that lasts, by its rollout.
+    /// Returns the candidate's identity: the address of a pushed one, or the rollout's id for a configured one, which
+    /// has no stable address.
     pub(super) fn candidate(&self) -> Digest {
         let of_rollout = || {
             self.course
@@ -84,7 +86,7 @@ impl Record {
         self.addresses.is_some() && self.active().is_some_and(|course| course.rollout.is_at_end())
     }
 
-    /// Returns how an active rollout ends, given the versions that its bundle has now.
+    /// Returns the final state of an active rollout, if its bundle's current versions end it.
     pub(super) fn verdict(&self, versions: &Versions) -> Option<(RolloutState, &'static str)> {
         let [stable, candidate] = self.active().and(self.addresses)?;
         if versions.in_use.address == candidate {
@@ -100,7 +102,7 @@ impl Record {
         }
     }
 
-    /// Returns the key under which a version teaches now.
+    /// Returns the key under which a version's lessons are currently recorded.
     pub(super) fn key(&self, subject: &Subject, version: Digest) -> Digest {
         key(
             subject,

@@ -1,4 +1,4 @@
-//! A caller's bundles, with a rollback that aborts an active rollout or withdraws what the version in use has taught.
+//! A [`BundleControl`] wrapper whose rollback aborts an active rollout, or withdraws the lessons of the version in use.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -80,7 +80,8 @@ impl BundleControl for RolloutDesk {
             let Some(versions) = versions.filter(|versions| versions.has_earlier) else {
                 return self.bundles.rollback(name).await;
             };
-            // Before, so that no crash leaves the lessons in place; after, for the jobs that were submitted in between.
+            // Withdraw before the rollback, so that a crash cannot leave the lessons in place, and again after it, for
+            // jobs submitted in between.
             self.withdraw(&subject, versions.in_use.address).await?;
             let row = self.bundles.rollback(name).await?;
             self.withdraw(&subject, versions.in_use.address).await?;

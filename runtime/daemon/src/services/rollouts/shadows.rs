@@ -1,7 +1,7 @@
 //! The shadows of a rollout: their budget, and the report that pairs them with their live jobs.
 //!
-//! A shadow's maximum cost is reserved in the row before it starts, and replaced by its cost when the next one needs the room. So the
-//! budget holds across nodes and crashes.
+//! A shadow's maximum cost is reserved in the row before it starts, and replaced by its actual cost when the next
+//! shadow is reserved. The budget is therefore enforced across nodes and crashes.
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -19,15 +19,15 @@ use crate::services::effects;
 
 /// Maximum number of shadows of one rollout.
 const SAMPLES_MAX: usize = 200;
-/// Maximum number that run at once. Each may spend this fraction of the budget.
+/// Maximum number of concurrent shadows. Each may spend the budget divided by this number.
 const AT_ONCE: u64 = 4;
-/// Age in milliseconds after which a shadow without a journal is taken to have been lost with its node.
+/// The age in milliseconds after which a shadow without a journal is assumed lost with its node.
 const LOST_MS: u64 = 600_000;
 /// Maximum number of a job's writes in a report.
 const EFFECTS_MAX: usize = 20;
-/// Maximum characters of one of them.
+/// Maximum number of characters of one such write.
 const EFFECT_CHARS_MAX: usize = 300;
-/// Maximum bytes of the reason for a rejection; all samples must fit in a row.
+/// Maximum size in bytes of the reason for a rejection; all samples must fit in one row.
 const PROBLEM_BYTES_MAX: usize = 80;
 
 impl Rollouts {
@@ -43,7 +43,8 @@ impl Rollouts {
             .is_some_and(|subject| is_open(&self.record(&subject)))
     }
 
-    /// Reserves a shadow of a live job, and returns it; `None` if the job is not drawn or there is no room.
+    /// Reserves budget for a shadow of a live job, and returns its spec and version. Returns `None` if the job is not
+    /// sampled or a limit is reached.
     pub(in crate::services) async fn shadow(
         &self,
         live: JobId,
@@ -104,7 +105,7 @@ impl Rollouts {
         )))
     }
 
-    /// Frees the reservation of a shadow that did not start. With a problem, the candidate has rejected the job.
+    /// Frees the reservation of a shadow that did not start. `problem` is set if the candidate rejected the job.
     pub(in crate::services) async fn unstarted(
         &self,
         live: JobId,
@@ -135,7 +136,7 @@ impl Rollouts {
         .map(drop)
     }
 
-    /// Pairs the shadows of a record with their live jobs. Pairs of which a job was removed are left out.
+    /// Pairs a record's shadows with their live jobs, omitting pairs with a removed job.
     pub(super) async fn report(&self, record: &Record) -> Result<ShadowReport, StoreError> {
         let mut report = ShadowReport::default();
         let store = &self.parts.store;
@@ -185,7 +186,7 @@ impl Rollouts {
         Ok(report)
     }
 
-    /// Returns a job as a report shows it, and all its writes.
+    /// Returns a job's side of a report, and all its writes.
     async fn side(&self, job: &JobRow) -> Result<(ShadowSide, Vec<(String, String)>), StoreError> {
         let all = effects::of(&*self.parts.store, job.job_id).await?;
         let effects = all
@@ -205,8 +206,8 @@ impl Rollouts {
     }
 }
 
-/// Returns the most that the next shadow may cost, if there is room for one. It is never less for lack of budget, because the
-/// shadow would then fail where the live job does not.
+/// Returns the cost limit of the next shadow, or `None` if no more may start. The limit is never reduced to fit the
+/// remaining budget, because the shadow would then fail where the live job does not.
 fn allowance(record: &Record, limit: Option<Usd>) -> Option<u64> {
     let budget = record.active()?.rollout.shadow_usd.0;
     let allowance = limit

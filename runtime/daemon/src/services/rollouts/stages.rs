@@ -1,4 +1,5 @@
-//! Ends the stages of rollouts: waits for their open jobs, and finds the earlier jobs that first tenants are compared with.
+//! Completion of rollout stages: waits for a stage's open jobs, and finds the earlier jobs with which the first tenants
+//! are compared.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,25 +15,26 @@ use super::outcomes::{has_outcome, score_of, trial_of};
 use super::record::{Record, Subject};
 use super::{Rollouts, lock};
 
-/// The time between two looks at a full stage. A job that has just ended is counted meanwhile.
+/// The interval between checks of a full stage. A job that has just ended is counted in the meantime.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest time between two looks at a stage that is not full.
+/// The maximum interval between checks of a stage that is not full.
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// Most jobs that a stage waits for: the oldest.
+/// Maximum number of jobs that a stage waits for. The oldest are chosen.
 const AWAITED_MAX: usize = 1000;
 
-/// Most earlier jobs of the first tenants that are counted, and most jobs of each that are searched for them.
+/// Maximum number of the first tenants' earlier jobs that are counted, and of each tenant's jobs that are searched for
+/// them.
 const EARLIER_MAX: usize = 200;
 const SEARCHED_MAX: usize = 2000;
 
 impl Rollouts {
-    /// Advances the rollouts whose stage is complete, for as long as it runs.
+    /// Advances the rollouts whose stage is complete. Never returns.
     pub(super) async fn keep_advancing(&self) {
         for tick in 0_u64.. {
             tokio::time::sleep(INTERVAL).await;
-            // A stage whose jobs hang never becomes full, so it is looked at now and then.
+            // A stage whose jobs hang never becomes full, so it is also checked periodically.
             let is_due = |course: &Course| {
                 let ticks =
                     course.rollout.wait.duration().min(LOOK_INTERVAL_MAX).as_millis() / INTERVAL.as_millis();
@@ -150,7 +152,7 @@ impl Rollouts {
         Ok(())
     }
 
-    /// Returns the sum of the latest jobs that these tenants ran on a bundle outside of any candidate.
+    /// Returns the tally of the latest jobs that these tenants ran on a bundle outside of any rollout.
     pub(super) async fn earlier_jobs(
         &self,
         tenants: &BTreeSet<TenantId>,

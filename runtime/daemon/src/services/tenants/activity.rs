@@ -1,4 +1,4 @@
-//! The current work of each tenant, summed over the nodes of a cluster.
+//! The current activity of each tenant, summed over the nodes of a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,32 +15,32 @@ use crate::services::jobs::JobService;
 
 const TOPIC: &str = "activity";
 
-/// The time after which a node that has not replied is left out.
+/// The timeout after which a node that has not replied is omitted.
 const REPLY_WAIT: Duration = Duration::from_secs(2);
 
-/// The current work of one tenant.
+/// The current activity of one tenant.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Activity {
     /// Jobs that count against `jobs_max`.
     pub(super) jobs: u64,
-    /// Jobs that do more than wait.
+    /// Jobs that are working rather than only waiting.
     pub(super) running: u64,
     /// Agents that have a slot.
     pub(super) agents: u64,
-    /// Agents that wait for one.
+    /// Agents that wait for a slot.
     pub(super) waiting: u64,
 }
 
-/// The tenants that have jobs, with their work.
+/// The activity of each tenant that has jobs.
 pub(super) type Activities = BTreeMap<TenantId, Activity>;
 
-/// Makes this node report its work to the others.
+/// Registers the handler that reports this node's activity to the others.
 pub(super) fn serve(cluster: &Cluster, jobs: JobService, turns: Arc<Turns>) {
     cluster.serve(TOPIC, move |(): ()| Box::pin(ready(Ok(local(&jobs, &turns)))));
 }
 
-/// Returns the work on this node.
+/// Returns the activity on this node.
 pub(super) fn local(jobs: &JobService, turns: &Turns) -> Activities {
     let mut all = Activities::new();
     for (tenant, jobs) in jobs.running() {
@@ -57,7 +57,7 @@ pub(super) fn local(jobs: &JobService, turns: &Turns) -> Activities {
     all
 }
 
-/// Adds the work on those of these nodes that respond, apart from this node's.
+/// Adds the activity on `nodes`, skipping this node and any that do not respond.
 pub(super) async fn add_remote(
     all: &mut Activities,
     cluster: &Cluster,

@@ -1,8 +1,8 @@
-//! The census: what the jobs of each tenant do, and how much of its budgets is spent, as metrics tell it.
+//! Per-tenant metrics: the states of each tenant's jobs, and the used share of its budgets.
 //!
-//! All of it is looked at anew in each round. To count it as it happens was rejected: a job changes what it does in a dozen places,
-//! and a figure that has missed one is wrong until the process ends. What is known of a tenant is told for ever, so that one without
-//! jobs shows 0.
+//! Everything is recomputed in each round. Counting incrementally is avoided, because a job changes state in a dozen
+//! places, and a gauge that missed one would stay wrong until the process ends. Once seen, a tenant is reported
+//! forever, so that one without jobs shows 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -26,16 +26,16 @@ use super::activity::{self, Activities};
 use anthill_supervisors::metrics::{self, Doing};
 use anthill_supervisors::node::LedJob;
 
-/// How often the tenants are looked at.
+/// The interval between rounds.
 const ROUND: Duration = Duration::from_secs(2);
 
-/// How often the leader of a cluster queries the store while no node has a job.
+/// The interval between the cluster leader's store queries while no node has a job.
 const IDLE_ROUND: Duration = Duration::from_secs(10);
 
-/// Time without progress after which a job is stuck. The alert `AnthillJobStuck` uses the same.
+/// The time without progress after which a job is stuck. The alert `AnthillJobStuck` uses the same value.
 const STUCK_AFTER: Duration = Duration::from_mins(30);
 
-/// Tells as metrics what all tenants do, those that have keys among them.
+/// Exports the metrics of all tenants in every round, including the tenants in `keys`. Never returns.
 pub(super) async fn keep(
     service: TenantService,
     keys: watch::Receiver<BTreeSet<TenantId>>,
@@ -65,7 +65,7 @@ pub(super) async fn keep(
         } else if !is_idle || idle_at.is_none_or(|at| clock.mono() >= at + IDLE_ROUND) {
             match count(&service, busy).await {
                 Ok(totals) => (seen.totals, idle_at) = (totals, is_idle.then(|| clock.mono())),
-                // The probes of the daemon say so, and the next round tries again.
+                // The daemon's health probes report the failure, and the next round retries.
                 Err(error) => debug!(%error, "cannot count the open jobs"),
             }
         }
@@ -73,10 +73,10 @@ pub(super) async fn keep(
     }
 }
 
-/// What a round has found.
+/// The data collected in one round.
 #[derive(Default)]
 struct Seen {
-    /// Tenants that there are, whatever they do.
+    /// The tenants to report even if they have no jobs.
     tenants: BTreeSet<TenantId>,
     /// The time of the round.
     at: Timestamp,
@@ -85,7 +85,8 @@ struct Seen {
     totals: Totals,
 }
 
-/// The figures of the whole cluster. They are empty on all nodes but the leader, so that a sum over the nodes is right.
+/// Statistics of the whole cluster. They are empty on all nodes but the leader, so that summing over the nodes gives
+/// the right value.
 #[derive(Default)]
 struct Totals {
     open: OpenJobs,
@@ -136,38 +137,38 @@ fn tell_budget(tenant: &Arc<str>, used: [f64; 3]) {
     }
 }
 
-/// What is known of all tenants.
+/// The metrics of all tenants, and the state that persists between rounds.
 #[derive(Default)]
 struct Census {
-    /// By their labels: several tenants may have one.
+    /// The statistics by metric label, which several tenants may share.
     figures: BTreeMap<Arc<str>, Figures>,
-    /// The signs of life of each job that has a lead, and since when there was no other one.
+    /// The progress counter of each running job, and the time since which it has not changed.
     signs: BTreeMap<JobId, (u64, Duration)>,
 }
 
-/// What the tenants with one label do.
+/// The statistics of the tenants with one metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 struct Figures {
-    /// Their open jobs, in the order of [`Doing::ALL`].
+    /// The numbers of open jobs, in the order of [`Doing::ALL`].
     jobs: [u64; 5],
-    /// Longest time for which one of them has written nothing that waits for nothing known.
+    /// The longest time without progress of any job that is not known to be waiting.
     still: Duration,
     /// Number of stuck jobs.
     stuck: u64,
-    /// How much is spent of the fullest budget, in the order of [`Period::ALL`].
+    /// For each period, the highest used share of a budget, in the order of [`Period::ALL`].
     used: [f64; 3],
     /// Number of writes in doubt.
     in_doubt: u64,
     /// Number of calls waiting for approval.
     approvals: u64,
-    /// Time for which the oldest of them has waited.
+    /// The age of the oldest call that waits for approval.
     approval_age: Duration,
-    /// Time for which the first job in a queue has waited.
+    /// The longest wait of a job at the head of a queue.
     queue_age: Duration,
 }
 
 impl Census {
-    /// Takes in what a round has found.
+    /// Recomputes the statistics from one round's data.
     fn take(&mut self, seen: &Seen, now: Duration) {
         for figures in self.figures.values_mut() {
             *figures = Figures::default();
@@ -203,7 +204,7 @@ impl Census {
         }
         for (tenant, activity) in &seen.totals.active {
             let [running, waiting, ..] = &mut self.of(tenant).jobs;
-            // The tables may not know yet that a job has started.
+            // The query tables may not show yet that a job has started.
             (*running, *waiting) = (
                 *running + activity.running,
                 waiting.saturating_sub(activity.running),
@@ -223,7 +224,7 @@ impl Census {
     }
 }
 
-/// What an open job does of which no lead is known.
+/// Classifies an open job that is not known to have a lead.
 const fn doing(reason: Option<ReasonCode>) -> Doing {
     match reason {
         None => Doing::Waiting,
@@ -235,7 +236,7 @@ const fn doing(reason: Option<ReasonCode>) -> Doing {
     }
 }
 
-/// The share that is spent of the budget for each period.
+/// Returns the used share of the budget for each period.
 fn used(statement: &Statement) -> [f64; 3] {
     let spent = [&statement.hour, &statement.today, &statement.month];
     Period::ALL.map(|period| share_spent(period.limits(&statement.budget), spent[period as usize]))

@@ -1,4 +1,4 @@
-//! The way to a collector: OTLP over HTTP, one request for each batch of spans.
+//! The collector client: OTLP over HTTP, with one request per batch of spans.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -23,32 +23,32 @@ use rustls::pki_types::pem::PemObject as _;
 use crate::config::TracesConfig;
 use crate::{notices, read_file};
 
-/// Most bytes of a file of certificates.
+/// Maximum size of a certificate file, in bytes.
 const CERTIFICATES_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Default timeout of a request.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
-/// A collector.
+/// An OTLP/HTTP client for a trace collector.
 pub(super) struct Collector {
     http: Client,
     url: Url,
     is_gzip: bool,
 }
 
-/// What has become of a batch.
+/// The outcome of sending a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// It was taken, but for this many spans.
+    /// The batch was accepted, except for this many spans.
     Taken(u64),
-    /// It will never be taken.
+    /// The batch was rejected permanently.
     Refused(String),
-    /// It may be taken later, and not before this time has passed.
+    /// The batch can be retried after at least this delay.
     Away(String, Duration),
 }
 
 impl Collector {
-    /// The collector that the configuration names; nothing where it names none.
+    /// Creates a client for the configured collector, or returns `None` if there is none.
     pub(super) fn of(config: &TracesConfig) -> Result<Option<Self>, UserError> {
         let Some(url) = config.url()? else { return Ok(None) };
         let options = &config.options;
@@ -56,12 +56,12 @@ impl Collector {
         let (variable, given) = given
             .map(|given| (&*given.name, &*given.value))
             .unwrap_or_default();
-        // The value may be a key, so it is not repeated.
+        // The value may contain a secret, so the error omits it.
         let headers = headers(given).ok_or_else(|| {
             let message = format!("invalid `{variable}`: expected NAME=VALUE,NAME=VALUE");
             UserError::new(&codes::CONFIG_INVALID, message)
         });
-        // A redirect would lead the headers to a host that is not configured.
+        // A redirect would send the headers to a host that is not configured.
         let mut builder = Client::builder()
             .default_headers(headers?)
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
@@ -75,7 +75,7 @@ impl Collector {
             }
         }
         if is_loopback(&url) {
-            // A proxy knows nothing of this machine's own servers.
+            // A proxy cannot reach this machine's loopback servers.
             builder = builder.no_proxy();
         }
         let failed = |error: &dyn Display| {
@@ -93,7 +93,7 @@ impl Collector {
         }))
     }
 
-    /// Returns its URL without the user, password and query, which may hold credentials.
+    /// Returns the collector's URL without the user, password and query, which may hold credentials.
     pub(super) fn address(&self) -> String {
         format!("{}{}", self.url.origin().ascii_serialization(), self.url.path())
     }
@@ -111,7 +111,7 @@ impl Collector {
         };
         let status = response.status();
         if status.is_success() {
-            // Its few words come in one piece. One that says nothing, or something else, has taken all.
+            // The short body arrives in one chunk. An empty or unparsable one means that all spans were accepted.
             let said = response.chunk().await.ok().flatten().unwrap_or_default();
             return Answer::Taken(refused_of(&said));
         }
@@ -142,7 +142,7 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
         .ok_or_else(|| format!("`{}` contains no PEM certificate", file.display()))
 }
 
-/// What the protocol has sent again.
+/// Whether OTLP defines a status as retryable.
 const fn is_passing(status: StatusCode) -> bool {
     matches!(
         status,
@@ -153,14 +153,14 @@ const fn is_passing(status: StatusCode) -> bool {
     )
 }
 
-/// How many spans of a batch were refused.
+/// Returns the number of spans that a response reports as rejected.
 fn refused_of(said: &[u8]) -> u64 {
     let said = ExportTraceServiceResponse::decode(said).unwrap_or_default();
     let refused = said.partial_success.map_or(0, |partial| partial.rejected_spans);
     u64::try_from(refused).unwrap_or_default()
 }
 
-/// The headers of each request, with those that were given as OpenTelemetry has it: values may hold signs as `%20`.
+/// Builds the request headers, adding `given` in OpenTelemetry's format, whose values are percent-encoded.
 fn headers(given: &str) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));

@@ -1,8 +1,8 @@
-//! What a step was asked and has answered, as attributes of its span: only where the configuration wants that.
-//! The attributes of a response that reveal none of its words are always exported.
+//! A step's request and response as span attributes, which are exported only if the configuration enables content. The
+//! response attributes that reveal no text are always exported.
 //!
-//! Of a conversation each step tells what it adds, as its record does. The words are those of the journal's bodies, where secrets
-//! of programs and tools are left out already.
+//! Like its journal record, a step's span has only the messages that it adds to the conversation. The text comes from
+//! the journal's blobs, from which the secrets of programs and tools are already removed.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::request::{Addition, KeptRequest};
@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 
 use super::spans::{number, text, texts};
 
-/// Most characters of one message, argument or result: a document may be as long as a book.
+/// Maximum number of characters of one message, argument or result, since a document can be as long as a book.
 const CHARS_TOLD: usize = 8_000;
 
-/// The attributes of a step with these bodies. What cannot be read is left out.
+/// Returns the attributes of a step with these request and response blobs. Unreadable parts are omitted.
 pub(super) async fn of_step(store: &dyn BlobStore, request: Digest, answer: Digest) -> Vec<KeyValue> {
     let (Ok(request), Ok(answer)) = (store.blob(request).await, store.blob(answer).await) else {
         return Vec::new();
@@ -45,7 +45,7 @@ pub(super) async fn of_step(store: &dyn BlobStore, request: Digest, answer: Dige
     }
 }
 
-/// Returns the attributes of a model's reply that reveal none of its words.
+/// Returns the attributes of a model's reply that reveal none of its text.
 pub(super) async fn of_reply(store: &dyn BlobStore, answer: Digest) -> Vec<KeyValue> {
     let answer = store.blob(answer).await;
     answer.map(|answer| of_answer(answer.bytes())).unwrap_or_default()
@@ -108,7 +108,7 @@ fn of_tool(call: &ToolCall, output: &ToolOutput) -> Vec<KeyValue> {
     ]
 }
 
-/// A message in the form of the semantic conventions.
+/// Converts a message to the format of the semantic conventions.
 fn message(message: &Message) -> Value {
     match message {
         Message::User { text, .. } => said("user", text, &[]),
@@ -134,7 +134,7 @@ fn part(text: &str) -> Value {
     json!({ "type": "text", "content": told(text) })
 }
 
-/// The beginning of a text.
+/// Truncates a text to [`CHARS_TOLD`] characters.
 fn told(text: &str) -> String {
     text.chars().take(CHARS_TOLD).collect()
 }

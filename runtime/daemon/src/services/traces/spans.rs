@@ -1,15 +1,15 @@
-//! What a journal tells, as finished spans: a pure function of its frames, one after the other.
+//! Conversion of a journal to finished spans, as a pure function of its frames in order.
 //!
-//! A job is a span. Below it stands each task, from its first attempt to its end, and below that each of its steps: a question to
-//! a model or the call of a tool, from its reservation to its record. Names and attributes are those of the semantic conventions
-//! for generative AI, where they have one. Tokens and cost are the journal's. Backends add up `gen_ai.usage.*` over a trace, so only
-//! steps have it; tasks and jobs carry their sums as `anthill.total.*`.
+//! A job is a span. Each task is a child span, from its first attempt to its end. Each step, a model call or a tool
+//! call, is a child of its task, from its reservation to its record. Names and attributes follow the semantic
+//! conventions for generative AI if these define one. Tokens and cost come from the journal. Backends sum
+//! `gen_ai.usage.*` over a trace, so only steps have it; tasks and jobs carry their sums as `anthill.total.*`.
 //!
-//! A request that went out and got no answer is a failed span `chat`, from its first try until its reservation is given back. The
-//! journal names no model for it, so it gets the task's, and its task has the reason for the failure.
+//! A request that was sent and got no response is a failed `chat` span, from its first try until its reservation is
+//! released. The journal names no model for it, so it gets its task's model, and the task's span has the reason for the
+//! failure.
 //!
-//! The way rejected was to measure spans while things happen: a crash would lose them, and they could tell another story than
-//! the journal.
+//! Spans are not measured live, because a crash would lose them and they could disagree with the journal.
 
 use std::collections::HashMap;
 
@@ -33,53 +33,52 @@ use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 
 use crate::config::Sampler;
 
-/// Pauses of a job that its span names; a job may pause each day for years.
+/// Maximum number of pause events on a job's span, since a job may pause daily for years.
 const PAUSES_TOLD: usize = 64;
 
-/// Makes spans of the journal of one job.
+/// Builds the spans of one job from its journal.
 pub(super) struct JobSpans {
     job: JobState,
-    /// Whether a span may hold words of what the job works on.
+    /// Whether spans may contain the text that the job works on.
     content: bool,
     trace: JobTrace,
-    /// The span of the job until its next end.
+    /// The job's current span, which lasts until the job's next end.
     own: TraceParent,
-    /// The span that has asked for the job.
+    /// The span of the request that submitted the job.
     asked_by: Option<TraceParent>,
-    /// When it was submitted, or went on after its last end.
+    /// The time at which the job was submitted, or resumed after its last end.
     began: Timestamp,
-    /// When its newest lead has begun.
+    /// The time at which the job's latest lead started.
     led_since: Timestamp,
-    /// How often it has ended.
+    /// The number of times that the job has ended.
     ends: u32,
-    /// What the spans of those ends say that it has cost.
+    /// The spending that the job's earlier spans have already reported.
     told: Amount,
     pauses: Vec<Event>,
     tasks: HashMap<TaskId, OpenTask>,
-    /// Since when steps are under way.
+    /// The reservation time of each step in progress.
     reserved: HashMap<StepId, Timestamp>,
-    /// Since when their models have the requests of steps.
+    /// The time at which each step's request was sent to its model.
     asked: HashMap<StepId, Timestamp>,
-    /// How many requests have got no answer.
+    /// The number of requests that got no response.
     unanswered: u32,
 }
 
-/// A task that has begun.
+/// A task that has started and not yet ended.
 struct OpenTask {
     began: Timestamp,
     events: Vec<Event>,
 }
 
-/// A finished span.
+/// A finished span, before the attributes from its blobs are added.
 #[derive(Debug)]
 pub(super) struct Finished {
-    /// The span.
     pub(super) span: Span,
-    /// The bodies from which it gets further attributes.
+    /// The blobs from which the span gets further attributes.
     pub(super) bodies: Option<Bodies>,
 }
 
-/// The bodies of a step that its span describes.
+/// The blobs of a step that its span describes.
 #[derive(Debug)]
 pub(super) enum Bodies {
     /// The request and the response, with their content.
@@ -88,11 +87,11 @@ pub(super) enum Bodies {
     Reply(Digest),
 }
 
-/// How a task or a job has ended, and why.
+/// The outcome of a task or job, with its reason code and detail.
 type End<'a> = (&'static str, Option<(ReasonCode, &'a str)>);
 
 impl JobSpans {
-    /// For the journal of this job from its first frame on; `content` says whether its words may be told.
+    /// Creates a builder that starts at the job's first frame. `content` allows the job's text in spans.
     pub(super) fn new(job_id: JobId, content: bool) -> Self {
         let trace = JobTrace::new(job_id, None);
         Self {
@@ -113,7 +112,7 @@ impl JobSpans {
         }
     }
 
-    /// Whether no lead works on the job: it has ended, or paused.
+    /// Whether the job has ended or paused.
     pub(super) fn is_at_rest(&self) -> bool {
         self.job.status != JobStatus::Running
     }
@@ -126,7 +125,7 @@ impl JobSpans {
         }
     }
 
-    /// Takes in the events of the next frame, and answers the spans that have ended with it.
+    /// Applies the events of the next frame, and returns the spans that they finish.
     pub(super) fn take(&mut self, events: &[JobEvent], at: Timestamp) -> Vec<Finished> {
         let mut finished = Vec::new();
         for event in events {
@@ -137,12 +136,12 @@ impl JobSpans {
         finished
     }
 
-    /// The span that ends with an event, as the job stands before it.
+    /// Returns the span that an event finishes. Must be called before the event is applied to the job's state.
     fn ended_by(&mut self, event: &JobEvent, at: Timestamp) -> Option<Finished> {
         let because = |reason: &ReasonCode| Some((*reason, ""));
         match event {
             JobEvent::StepRecorded { task_id, step } => {
-                // The parent job has the span of a call that it has made.
+                // A call that was relayed to the parent job gets its span there.
                 let wait = self.job.waits.of(*task_id, &self.job.tasks);
                 let is_relayed = wait.is_some_and(|state| matches!(state.wait.wanted, Wanted::Parent(_)));
                 let finished = self.step(*task_id, step, at);
@@ -175,7 +174,7 @@ impl JobSpans {
         }
     }
 
-    /// Takes in what a later span will tell.
+    /// Records the data from an event that a later span needs.
     fn note(&mut self, event: &JobEvent, at: Timestamp) {
         match event {
             JobEvent::JobSubmitted { spec } => {
@@ -199,7 +198,7 @@ impl JobSpans {
             JobEvent::BudgetReserved { step_id, .. } => drop(self.reserved.insert(*step_id, at)),
             JobEvent::BudgetReleased { step_id, .. } => drop(self.reserved.remove(step_id)),
             JobEvent::StepAsked { step_id, .. } => drop(self.asked.insert(*step_id, at)),
-            // The step is taken anew, and its span tells of that.
+            // The step is retried, and its span describes that retry.
             JobEvent::StepLost {
                 task_id,
                 step_id,
@@ -268,7 +267,7 @@ impl JobSpans {
         }
     }
 
-    /// The span of a task as it was begun last.
+    /// Returns the span of a task's latest run.
     fn span_of(&self, task_id: TaskId) -> TraceParent {
         let times = self.job.tasks.get(&task_id).map_or(0, |task| task.base().times);
         self.trace.task(task_id, times)
@@ -284,11 +283,11 @@ impl JobSpans {
         chosen.or_else(|| Some(&self.job.spec.as_ref()?.model))
     }
 
-    /// A step that was recorded now.
+    /// Finishes the span of a step that has just been recorded.
     fn step(&mut self, task_id: TaskId, step: &StepRecord, at: Timestamp) -> Finished {
         self.asked.remove(&step.step_id);
         let reserved = self.reserved.remove(&step.step_id).unwrap_or(at);
-        // What an earlier lead has reserved was not under way while there was none.
+        // A step that an earlier lead reserved was not in progress while the job had no lead.
         let started = reserved.max(self.led_since);
         let mut attributes = vec![number("anthill.step", step.seq.into())];
         if step.phase == Phase::Review {
@@ -347,7 +346,7 @@ impl JobSpans {
         Finished { span, bodies }
     }
 
-    /// The request of a step that is given up now; nothing where none went out.
+    /// Finishes the span of an abandoned step's request. Returns `None` if no request was sent.
     fn request_in_vain(&mut self, task_id: TaskId, step_id: StepId, at: Timestamp) -> Option<Finished> {
         let asked = self.asked.remove(&step_id)?;
         let own = self.trace.unanswered(self.job.job_id, self.unanswered);
@@ -355,7 +354,7 @@ impl JobSpans {
         let model = self.model_of(task_id);
         let mut attributes = vec![text(OPERATION, "chat"), text(ERROR, "no_answer")];
         attributes.extend(model.map(|model| provider_name(model.provider())));
-        // The request may have been a critic's, if that has a model of its own.
+        // If the critic has its own model, the request may have been for either model.
         let has_one_model = self
             .job
             .spec
@@ -373,7 +372,7 @@ impl JobSpans {
         Some(Finished { span, bodies: None })
     }
 
-    /// A task that ends now; nothing where it has ended before.
+    /// Finishes a task's span. Returns `None` if the task had already ended.
     fn task(&mut self, task_id: TaskId, end: End<'_>, at: Timestamp) -> Option<Finished> {
         let open = self.tasks.remove(&task_id);
         let task = self.job.tasks.get(&task_id);
@@ -382,7 +381,7 @@ impl JobSpans {
         }
         let node = self.job.node_of(task_id).map(|(_, node)| node);
         let is_agent = self.job.has_agent(task_id);
-        // The tasks without a node are the planner's and those that undo a write.
+        // The only tasks without a plan node are the planner's and compensations.
         let unplanned = if is_agent { "planner" } else { "compensate" };
         let worker = node.map_or(unplanned, |node| node.role.as_deref().unwrap_or(&node.id));
         let mut attributes = vec![text("anthill.task.id", task_id.to_string())];
@@ -426,7 +425,7 @@ impl JobSpans {
         Some(self.ended(span, attributes, end))
     }
 
-    /// The job itself, which ends now.
+    /// Finishes the job's span.
     fn whole(&mut self, end: End<'_>, at: Timestamp) -> Finished {
         let mut attributes = vec![
             text(OPERATION, "invoke_workflow"),
@@ -449,7 +448,7 @@ impl JobSpans {
             events: std::mem::take(&mut self.pauses),
             ..begun(self.own, self.asked_by, self.began, at)
         };
-        // Where it goes on, that is another span.
+        // If the job resumes, it gets a new span.
         self.ends += 1;
         self.own = self.trace.job(self.job.job_id, self.ends);
         self.told = self.job.spent;
@@ -457,7 +456,7 @@ impl JobSpans {
         self.ended(span, attributes, end)
     }
 
-    /// The span with how it has ended. What went wrong is told in words only where these may be told.
+    /// Adds the outcome to a span. The failure's detail is included only if content is enabled.
     fn ended(&self, span: Span, mut attributes: Vec<KeyValue>, (how, because): End<'_>) -> Finished {
         attributes.push(text("anthill.outcome", how));
         attributes.extend(because.map(|(reason, _)| text(ERROR, reason.to_string())));
@@ -471,10 +470,10 @@ impl JobSpans {
     }
 }
 
-/// The attribute that says what kind of work a span is.
+/// The attribute for a span's kind of operation.
 const OPERATION: &str = "gen_ai.operation.name";
 
-/// The attribute that says why a span has failed.
+/// The attribute for the reason why a span failed.
 const ERROR: &str = "error.type";
 
 /// The attributes for the input and output tokens of one model call.
@@ -483,7 +482,7 @@ const OWN_TOKENS: [&str; 2] = ["gen_ai.usage.input_tokens", "gen_ai.usage.output
 /// The attributes for the sums of these over a task or a job.
 const TOTAL_TOKENS: [&str; 2] = ["anthill.total.input_tokens", "anthill.total.output_tokens"];
 
-/// Returns the attribute that names a provider, by the conventions' name if that differs.
+/// Returns the attribute that names a provider, using the semantic conventions' name if that differs.
 fn provider_name(provider: &str) -> KeyValue {
     let name = if provider == "gemini" {
         "gcp.gemini"
@@ -493,22 +492,22 @@ fn provider_name(provider: &str) -> KeyValue {
     text("gen_ai.provider.name", name)
 }
 
-/// A span with its place in the trace, and when it was under way.
+/// Creates a span with its ids, parent, and start and end times.
 fn begun(own: TraceParent, parent: Option<TraceParent>, began: Timestamp, ended: Timestamp) -> Span {
     Span {
         trace_id: own.trace_id.to_be_bytes().to_vec(),
         span_id: own.span_id.to_be_bytes().to_vec(),
         parent_span_id: parent.map_or_else(Vec::new, |parent| parent.span_id.to_be_bytes().to_vec()),
-        // It is recorded.
+        // The trace flag `sampled`.
         flags: 1,
-        // A wall clock may be set back meanwhile.
+        // The wall clock may have been set back in between.
         start_time_unix_nano: nanoseconds(began.min(ended)),
         end_time_unix_nano: nanoseconds(ended),
         ..Span::default()
     }
 }
 
-/// An event without attributes.
+/// Creates an event without attributes.
 fn mark(name: &str, at: Timestamp) -> Event {
     Event {
         time_unix_nano: nanoseconds(at),
@@ -528,7 +527,7 @@ const fn nanoseconds(at: Timestamp) -> u64 {
     at.0.saturating_mul(1_000_000)
 }
 
-/// Tokens and cost, where there are any.
+/// Returns the attributes for the non-zero token counts and cost.
 fn usage(cost: Amount, [input, output]: [&str; 2]) -> impl Iterator<Item = KeyValue> {
     let counts = [
         (input, cost.tokens_in),
@@ -539,7 +538,7 @@ fn usage(cost: Amount, [input, output]: [&str; 2]) -> impl Iterator<Item = KeyVa
     counts.map(|(key, count)| number(key, count))
 }
 
-/// The attributes of a model call's caching, and of its cost that no provider counted.
+/// Returns the attributes for a model call's caching, and for the part of its cost that no provider counted.
 fn billing(billing: Billing) -> impl Iterator<Item = KeyValue> {
     let counts = [
         ("gen_ai.usage.cache_read.input_tokens", billing.tokens_cached),
@@ -555,12 +554,12 @@ fn billing(billing: Billing) -> impl Iterator<Item = KeyValue> {
     counts.map(|(key, count)| number(key, count)).chain(saved)
 }
 
-/// An attribute that is a text.
+/// Creates a string attribute.
 pub(super) fn text(key: &str, value: impl Into<String>) -> KeyValue {
     attribute(key, Value::StringValue(value.into()))
 }
 
-/// An attribute that is a list of texts.
+/// Creates a string array attribute.
 pub(super) fn texts(key: &str, values: &[&str]) -> KeyValue {
     let values = values
         .iter()

@@ -69,7 +69,7 @@ impl Front for Incoming {
 }
 
 impl Incoming {
-    /// Returns the trigger that a path names, with or without the base path.
+    /// Returns the trigger name in a URL path, with or without the base path.
     fn name_in<'a>(&self, path: &'a str) -> Option<&'a str> {
         let (base, name) = path.rsplit_once("/hooks/")?;
         let is_base = || {
@@ -85,7 +85,7 @@ impl Incoming {
         let (head, body) = request.into_parts();
         let serve = self.serve.now();
         let name = self.name_in(head.uri.path()).unwrap_or_default();
-        // An unknown name gets the response of a wrong signature.
+        // An unknown name gets the same response as an invalid signature.
         let trigger = serve
             .triggers
             .get(name)
@@ -121,7 +121,7 @@ impl Incoming {
             return Ok(json!({ "job_id": null, "conversation": sending.await?.then_some(key) }));
         }
         let archive = archive_of(&event, &payload).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        // The sender is no operator, and the error may name files of this machine.
+        // The sender is not an operator, and the error may name local files.
         self.start(name, trigger, delivery, archive)
             .await
             .map(|job_id| json!({ "job_id": job_id }))

@@ -1,4 +1,4 @@
-//! The job of a trigger: reads its file, and submits it once for each key.
+//! A trigger's job: loading its file, and submitting it once per idempotency key.
 
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,8 @@ pub(super) async fn load(file: &Path) -> Result<JobSpec, UserError> {
         .map_err(|error| UserError::new(&codes::DEFECT, error))?
 }
 
-/// Reads a job file. An input or bundle that does not exist beside it stays a name, for the daemon to look up.
+/// Reads a job file. An input or bundle that does not exist next to the file is left as a name, for the daemon to
+/// resolve.
 fn read(file: &Path) -> Result<JobSpec, UserError> {
     let mut spec: JobSpec = document::load(file, &codes::SPEC_MISSING)?;
     let place = |path: &mut PathBuf| {
@@ -61,8 +62,8 @@ fn read(file: &Path) -> Result<JobSpec, UserError> {
     Ok(spec)
 }
 
-/// Submits a job once for an instant or a delivery. Returns `None` if a different job was started for it, because its file or
-/// payload has changed since.
+/// Submits a job once per `occasion`, which is a scheduled time or a delivery. Returns `None` if a different job was
+/// already started for it, because the file or payload has changed since.
 pub(super) async fn submit(
     control: &dyn JobControl,
     spec: JobSpec,
@@ -78,7 +79,7 @@ pub(super) async fn submit(
     submitted
 }
 
-/// Returns a trigger's message for an instant or a delivery, and its sender.
+/// Returns a trigger's message for a scheduled time or a delivery, and its sender.
 pub(super) async fn message(
     trigger: &TriggerConfig,
     name: &str,
@@ -102,7 +103,8 @@ pub(super) async fn message(
     Ok((message, sender))
 }
 
-/// Sends that message once. Returns false if it is skipped, because it must not wait and the conversation is busy.
+/// Sends a trigger's message once. Returns `false` if it is skipped because the conversation is busy and the message
+/// must not wait.
 pub(super) async fn send(
     conversations: &dyn Conversations,
     name: &str,

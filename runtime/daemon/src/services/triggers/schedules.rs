@@ -1,4 +1,4 @@
-//! Starts the jobs of schedules, on the single daemon or the cluster's leader.
+//! The scheduler that starts the jobs of cron triggers, on a single daemon or the cluster's leader.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -30,10 +30,10 @@ const SPACE: ControlSpace = ControlSpace::Schedules;
 
 const TICK: Duration = Duration::from_millis(500);
 
-/// The wait after a job could not be started.
+/// The delay before retrying a job that could not be started.
 const RETRY_WAIT: Duration = Duration::from_secs(10);
 
-/// The service. Clones are the same.
+/// The service that runs cron triggers. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Schedules {
     pub(crate) jobs: JobService,
@@ -90,7 +90,7 @@ impl Schedules {
         }
     }
 
-    /// Removes a schedule's row, so that it catches nothing up if it is added again.
+    /// Removes a schedule's row, so that it does not catch up on missed times if it is added again.
     async fn forget(&self, name: &str) -> Result<(), StoreError> {
         while let Some(row) = self.control.get(SPACE, name.to_owned()).await? {
             self.control.remove(SPACE, row.name, row.version).await?;
@@ -163,7 +163,7 @@ impl Schedules {
         Ok(table.problem.is_none())
     }
 
-    /// Returns whether the last job is still open. One that stopped with a partial result is not.
+    /// Whether the schedule's last job is still open. One that stopped with a partial result does not count as open.
     async fn is_busy(&self, name: &str, table: &Timetable) -> Result<bool, UserError> {
         let Some(job_id) = table.last_job else {
             return Ok(false);

@@ -1,7 +1,7 @@
-//! The state of one schedule, and its decisions, without I/O.
+//! The state machine of one schedule. It does no I/O.
 //!
-//! An instant is stored as queued before its job is submitted, and the instant is the job's idempotency key. So a crash or a
-//! second leader repeats the submission and starts no second job.
+//! A scheduled time is stored as queued before its job is submitted, and serves as the job's idempotency key. After a
+//! crash, or with a second leader, the submission is therefore repeated without starting a second job.
 
 use std::collections::VecDeque;
 
@@ -11,16 +11,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Overlap, Schedule};
 
-/// Maximum number of queued instants; further ones are skipped.
+/// Maximum number of queued times; further ones are skipped.
 const QUEUED_MAX: usize = 100;
 
-/// A schedule's row.
+/// The stored state of a schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Timetable {
     /// The expression and time zone that `until` refers to.
     schedule: String,
-    /// Every instant up to this time was queued or skipped.
+    /// Every scheduled time up to this one was queued or skipped.
     until: Timestamp,
     pub(super) queued: VecDeque<Timestamp>,
     pub(super) last_job: Option<JobId>,
@@ -34,8 +34,8 @@ impl Timetable {
         self.schedule != schedule.text || schedule.after(self.until).is_some_and(|instant| instant <= now)
     }
 
-    /// Queues the next instant if it has come, and returns whether it was skipped instead. Instants that were missed together count
-    /// as one.
+    /// Queues the next scheduled time if it has passed, and returns whether it was skipped instead. Several missed
+    /// times count as one.
     pub(super) fn advance(
         &mut self,
         schedule: &Schedule,

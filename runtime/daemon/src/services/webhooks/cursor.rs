@@ -1,7 +1,8 @@
-//! The durable position of an endpoint in all journals.
+//! An endpoint's durable position in all journals.
 //!
-//! Journals have no common order, so the position is a time. A frame can be committed later than its timestamp, or by a node whose
-//! clock is behind. So the position trails the scans by [`MARGIN`], and the messages handled within that margin are listed.
+//! Journals have no common order, so the position is a time. A frame can be committed later than its timestamp, or by a
+//! node whose clock is slow. The position therefore trails the scans by [`MARGIN`], and the cursor lists the messages
+//! that were handled within that margin.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,19 +10,19 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The time for which scans must have succeeded without a break before the position passes the first of them.
+/// The time for which scans must succeed without interruption before the position advances to the first of them.
 const MARGIN: Duration = Duration::from_mins(1);
 
-/// Maximum number of listed messages, which fit into a control row. Further ones are sent again after a restart.
+/// Maximum number of listed messages, chosen to fit into a control row. Unlisted ones are sent again after a restart.
 const HANDLED_MAX: usize = 1500;
 
-/// An endpoint's row.
+/// The stored position and state of an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Cursor {
-    /// Every event before this time was delivered or has a retry.
+    /// Every event before this time was delivered or has a stored retry.
     pub(super) until: Timestamp,
-    /// Later events that were handled too: their times and the hashes of their ids.
+    /// The later events that were also handled, as their times and the hashes of their ids.
     pub(super) handled: VecDeque<(Timestamp, u64)>,
     /// The reason why the last delivery failed.
     pub(super) problem: Option<String>,
@@ -47,7 +48,7 @@ impl Cursor {
     }
 }
 
-/// The starts of the latest scans, by the monotonic clock and the wall clock.
+/// The start times of the latest scans, by the monotonic clock and the wall clock.
 #[derive(Default)]
 pub(super) struct Scans(VecDeque<(Duration, Timestamp)>);
 
@@ -62,7 +63,7 @@ impl Scans {
         cursor.until = cursor.until.min(start.1);
     }
 
-    /// Records that the store was unavailable. Writes that waited for it get a whole margin to arrive.
+    /// Records that the store was unavailable, so that the writes that waited for it get a full margin to arrive.
     pub(super) fn interrupted(&mut self) {
         self.0.clear();
     }

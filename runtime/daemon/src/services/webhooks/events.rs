@@ -1,4 +1,4 @@
-//! The webhook messages that the events of a journal give rise to.
+//! Conversion of journal events to webhook messages.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{TenantId, ToolCallId};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::config::EventType;
 use crate::services::jobs::{CANNOT_RUN, STRANDED};
 
-/// A message, which is the same in every attempt.
+/// A webhook message, which is identical in every delivery attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Message {
     /// The value of `webhook-id`.
@@ -28,7 +28,7 @@ pub(super) struct Message {
 }
 
 impl Message {
-    /// Returns the body for Slack.
+    /// Formats the message as a Slack request body.
     pub(super) fn for_slack(&self) -> String {
         let body: Value = serde_json::from_str(&self.body).unwrap_or_default();
         let field = |name: &str| {
@@ -64,17 +64,18 @@ impl Message {
     }
 }
 
-/// An event that an endpoint may want.
+/// A message that is sent if its condition, if any, is met.
 pub(super) struct Notice {
     pub(super) condition: Option<Condition>,
     pub(super) message: Message,
 }
 
-/// A condition for sending a message, which only the store can decide.
+/// A condition for sending a message, which can only be evaluated against the store.
 pub(super) enum Condition {
-    /// This call still waits for approval. Policy decides again after an approval, which is no new request.
+    /// The call still waits for approval. The policy is evaluated again after an approval, and that is not a new
+    /// request.
     Waiting(ToolCallId),
-    /// The pause in this frame does not end a retry that has only met the same obstacle again.
+    /// The pause in frame `seq` is not just a retry that hit the same blocker again.
     NewObstacle { seq: u64, obstacle: Box<Obstacle> },
 }
 
@@ -87,12 +88,12 @@ pub(super) fn hash(text: &str) -> u64 {
         .map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-/// Returns the notices of a frame. `url` is the daemon's, if it has one.
+/// Returns the candidate messages of a frame. `url` is the daemon's, if it has one.
 pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Notice> {
     let mut notices = Vec::new();
     for (index, event) in frame.events.iter().enumerate() {
         for (part, (kind, data)) in described(job, event).into_iter().enumerate() {
-            // Every call of the model endpoint is a job.
+            // Skip job events for calls of the model endpoint, each of which is a job.
             if is_of_job(kind) && job.bundle.as_deref() == Some(CALL_BUNDLE) {
                 continue;
             }
@@ -123,7 +124,8 @@ pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Not
     notices
 }
 
-/// Returns the notice of a write in doubt. It comes from the ledger, because ending a task puts a write in doubt without an event.
+/// Returns the message for a write in doubt. It is built from the ledger, because ending a task puts a write in doubt
+/// without an event.
 pub(super) fn of_doubt(job: &JobRow, call: &CallRow, url: Option<&str>) -> Notice {
     let id = format!("msg_{}_{}", call.call_id, call.sends);
     let data = json!({ "call_id": call.call_id });
@@ -167,7 +169,8 @@ const fn is_of_job(kind: EventType) -> bool {
     )
 }
 
-/// Returns the types and fields for an event. No field holds text from a model, a tool or a document.
+/// Returns the webhook event types and fields for a journal event. No field holds text from a model, a tool or a
+/// document.
 fn described(job: &JobRow, event: &JobEvent) -> Vec<(EventType, Value)> {
     let ended = |status: JobStatus, reason: Option<&ReasonCode>| {
         (EventType::JobEnded, json!({ "status": status, "reason": reason }))

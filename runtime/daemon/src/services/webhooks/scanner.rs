@@ -1,7 +1,7 @@
-//! Finding the messages in the journals that have grown.
+//! The scanner that finds webhook messages in the journals that have grown.
 //!
-//! One scan serves all endpoints, and reads a job only if it has new frames. It never waits for a sender: one that falls behind the
-//! feed scans for itself from its cursor.
+//! One scan serves all endpoints, and reads a job only if it has new frames. It never waits for a sender: one that
+//! falls behind the feed runs its own scan from its cursor.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,31 +21,31 @@ use super::Webhooks;
 use super::cursor::{Cursor, Scans};
 use super::events::{self, Condition, Message, Notice};
 
-/// The shortest pause between two scans.
+/// The minimum pause between two scans.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// The pause as a multiple of the search for changed jobs, which limits its share of a core.
+/// The pause as a multiple of the time spent searching for changed jobs, which limits the scan's CPU share.
 const PAUSE_FACTOR: u32 = 50;
 
-/// The longest pause between two scans.
+/// The maximum pause between two scans.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 
-/// A search that takes longer has waited for the store.
+/// A search that takes longer than this is assumed to have waited for the store.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Number of frames that are read at once.
+/// Number of frames in one read.
 const READ_FRAMES: u64 = 256;
 
-/// Number of frames before a pause in which the previous pause is looked for.
+/// Number of frames before a pause that are searched for the previous pause.
 const RETRY_FRAMES: u64 = 64;
 
-/// Number of items by which a sender may be behind the scan.
+/// Number of items by which a sender may lag behind the scan.
 const FEED_ITEMS: usize = 4096;
 
-/// The end of a scan.
+/// The position that a completed scan has reached.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Progress {
-    /// Every event before this time is stored, and was found.
+    /// Every event before this time is stored and has been found.
     pub(super) until: Timestamp,
     /// The time of the latest frame that any scan has read.
     pub(super) latest: Timestamp,
@@ -136,13 +136,13 @@ impl Feed {
     }
 }
 
-/// A reader of the events from some time on.
+/// A reader of the events since a given time.
 pub(super) struct Scanner<'a> {
     service: &'a Webhooks,
     /// The tenants whose events are wanted; `None` for all.
     tenants: Option<BTreeSet<TenantId>>,
     since: Timestamp,
-    /// The number and time of the last frame that was read, for each job that has grown since then.
+    /// The sequence number and time of the last frame read, for each job that has grown after `since`.
     read: HashMap<JobId, (u64, Timestamp)>,
     /// The time of the latest frame that was read.
     latest: Timestamp,
@@ -202,7 +202,7 @@ impl<'a> Scanner<'a> {
         Ok(messages)
     }
 
-    /// Returns the notices of a job's unread frames.
+    /// Returns the candidate messages of a job's unread frames.
     async fn notices(&self, job: &JobRow) -> Result<Vec<Notice>, StoreError> {
         let Webhooks {
             store,
@@ -214,7 +214,7 @@ impl<'a> Scanner<'a> {
         let known = self.read.get(&job.job_id).map_or(0, |(seq, _)| *seq);
         let mut last = job.seq;
         let mut notices = Vec::new();
-        // Backwards, so that a long journal is read only as far as necessary.
+        // Read backwards, so that only the necessary part of a long journal is read.
         while last > known {
             let count = READ_FRAMES.min(last - known);
             last -= count;

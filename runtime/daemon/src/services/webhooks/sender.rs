@@ -1,6 +1,6 @@
-//! The sender of one endpoint: delivers the messages of the shared scan, and retries those that failed.
+//! The sender of one endpoint, which delivers the messages of the shared scan and retries failed deliveries.
 //!
-//! The cursor passes an event once it was delivered or its retry is stored, so one rejected message delays no other.
+//! The cursor passes an event once it is delivered or its retry is stored, so one rejected message delays no other.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -34,27 +34,27 @@ use crate::services::signing::Secrets;
 
 const SPACE: ControlSpace = ControlSpace::Webhooks;
 
-/// How far a cursor that has only advanced may be ahead of its row, in milliseconds.
+/// The maximum time by which a cursor may advance without being saved, if nothing else has changed, in milliseconds.
 const UNSAVED_MS_MAX: u64 = 60_000;
 
-/// The same if no journal has grown since the time in its row.
+/// Like [`UNSAVED_MS_MAX`], if no journal has grown since the saved position.
 const IDLE_UNSAVED_MS_MAX: u64 = 6 * 3_600_000;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Number of requests in flight.
+/// Maximum number of requests in flight.
 const BATCH: usize = 16;
 
 /// Maximum number of retries between two scans.
 const RETRIES_MAX: usize = 256;
 
-/// The longest wait between two attempts, in seconds.
+/// The maximum delay between two attempts, in seconds.
 const BACKOFF_SECONDS_MAX: u64 = 3600;
 
 /// The time after its first attempt at which a message is abandoned, in milliseconds.
 pub(super) const RETRY_MS_MAX: u64 = 3 * 24 * 3_600_000;
 
-/// The service. Clones are the same.
+/// The service that sends outgoing webhooks. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Webhooks {
     pub(crate) store: Arc<dyn Engine>,
@@ -62,11 +62,11 @@ pub(crate) struct Webhooks {
     pub(crate) cluster: Cluster,
     pub(crate) serve: LiveConfig,
     pub(crate) network: NetworkRules,
-    /// The URL of the daemon's own port.
+    /// The URL on which the daemon itself listens.
     pub(crate) own_url: Arc<OnceLock<String>>,
     pub(crate) vault: Arc<dyn Vault>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// The time before any job resumed, from which a new endpoint gets events.
+    /// The daemon's start time, before any job resumed. A new endpoint gets the events since then.
     pub(crate) started_at: Timestamp,
 }
 
@@ -96,7 +96,7 @@ struct Delivery {
 }
 
 impl Delivery {
-    /// Returns the time of the attempt after a failed one; `None` if the message is abandoned.
+    /// Returns the time of the next attempt after a failure, or `None` if the message is abandoned.
     fn next_attempt(&self, now: Timestamp, retry_after_seconds: u64) -> Option<Timestamp> {
         let seconds = (2 << self.attempts.min(12))
             .max(retry_after_seconds)
@@ -112,7 +112,7 @@ struct Failure {
     /// The response's status, if there was one.
     status: Option<StatusCode>,
     retry_after_seconds: u64,
-    /// Whether it concerns only this message: the endpoint was reached.
+    /// Whether the failure concerns only this message, because the endpoint was reached.
     is_own: bool,
 }
 
@@ -126,15 +126,15 @@ struct Sender<'a> {
     saved: (u64, Cursor),
     feed: &'a Feed,
     items: broadcast::Receiver<Scanned>,
-    /// Whether it has missed a part of the feed.
+    /// Whether the sender has missed part of the feed.
     is_behind: bool,
     /// The time of the latest frame in any journal.
     latest: Timestamp,
     /// New messages that wait for the rest of their batch.
     batch: Vec<Message>,
-    /// The time from which a retry may be due; `None` if there is no retry.
+    /// The earliest time at which a retry may be due; `None` if there are no retries.
     retry_at: Option<Timestamp>,
-    /// A failure to connect in this round. Further messages are stored for a retry at once.
+    /// A connection failure in this round. Further messages are stored for a retry without an attempt.
     outage: Option<Failure>,
 }
 
@@ -162,7 +162,7 @@ pub(super) async fn run(service: &Webhooks, endpoints: &BTreeMap<String, Webhook
             outage: None,
         };
         while let Err(error) = sender.load().await {
-            // A damaged row must not stop the other endpoints.
+            // A corrupt row must not stop the other endpoints.
             if error.fault() != Fault::Transient {
                 sender.is_behind = true;
                 break;
@@ -251,7 +251,7 @@ impl Sender<'_> {
         self.save().await
     }
 
-    /// Scans from the cursor in place of the missed part of the feed.
+    /// Scans from the cursor to replace the missed part of the feed.
     async fn catch_up(&mut self) -> Result<Progress, StoreError> {
         self.items = self.feed.items.subscribe();
         self.batch.clear();
@@ -282,7 +282,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Returns whether the endpoint, as it is configured now, takes a message.
+    /// Whether the endpoint's current configuration selects a message.
     fn accepts(&self, message: &Message) -> bool {
         let WebhookConfig {
             url,
@@ -320,7 +320,7 @@ impl Sender<'_> {
             return Ok(());
         }
         let mut due = retries(&**control, self.name, RETRIES_MAX).await?;
-        // If the first one is due, the next round lists them again.
+        // If the first retry is already due, the next round lists them again.
         self.retry_at = due.first().map(due_time);
         due.retain(|row| due_time(row) <= now);
         for batch in due.chunks(BATCH) {
@@ -343,7 +343,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Attempts each delivery, and stores a retry for those that fail.
+    /// Attempts each delivery, and stores a retry for each that fails.
     async fn deliver(&mut self, deliveries: Vec<Delivery>) -> Result<(), StoreError> {
         let target = self.service.target(self.config).await;
         let outcomes = join_all(
@@ -443,7 +443,7 @@ impl Sender<'_> {
         })
     }
 
-    /// Writes the cursor, unless it has only advanced a little.
+    /// Saves the cursor, unless it has only advanced a little.
     async fn save(&mut self) -> Result<(), StoreError> {
         let (version, saved) = &self.saved;
         let cursor = &self.cursor;
@@ -462,7 +462,7 @@ impl Sender<'_> {
             self.saved = (version + 1, cursor.clone());
             return Ok(());
         }
-        // Another leader has written it, so the next round starts from there.
+        // Another leader has written the row, so the next round reloads it.
         self.saved.0 = 0;
         Err(StoreError::LeaseLost)
     }

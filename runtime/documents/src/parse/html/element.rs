@@ -1,29 +1,25 @@
-//! What an element means for the text in it.
+//! Classifies HTML elements by their effect on the text that they contain.
 
-/// The meaning of an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Element {
-    /// Part of a sentence.
     Inline,
     /// A line break inside a passage.
     Break,
-    /// Begins and ends passages.
+    /// Starts and ends passages.
     Block,
-    /// Begins and ends passages whose line ends are the writer's own.
+    /// Starts and ends passages, and preserves their line breaks.
     Lines,
-    /// How to say the characters below it.
+    /// A pronunciation guide above other characters.
     Reading,
-    /// A heading.
     Heading,
-    /// Controls and menus around what a page says; read only where a page says little else.
+    /// Menus and controls around the content. Read only if the page has little other text.
     Chrome,
-    /// Never for readers: programs, styles, drawings, what a browser shows in place of something it cannot do.
+    /// Never read: scripts, styles, canvases, and the fallback content of embedded objects.
     LeftOut,
 }
 
 impl Element {
-    /// The meaning of the element with this name, in lower case. What is not known is a block, so custom elements
-    /// fall into paragraphs too.
+    /// Classifies an element by its lowercase name. Unknown names are blocks, so custom elements also form paragraphs.
     pub(crate) fn of(name: &str) -> Self {
         match name {
             "a" | "abbr" | "acronym" | "b" | "bdi" | "bdo" | "big" | "cite" | "code" | "data" | "del"
@@ -43,18 +39,17 @@ impl Element {
         }
     }
 
-    /// Whether an element of this name has no end tag.
+    /// Whether an inline element has no end tag.
     pub(super) fn is_void(name: &str) -> bool {
         matches!(name, "img" | "wbr")
     }
 
-    /// Whether passages begin and end with it.
     pub(super) const fn parts_passages(self) -> bool {
         !matches!(self, Self::Inline | Self::Break | Self::Reading)
     }
 }
 
-/// How many columns and rows a cell covers.
+/// The number of columns and rows that a table cell covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) columns: u16,
@@ -65,12 +60,10 @@ impl Span {
     pub(super) const ONE: Self = Self { columns: 1, rows: 1 };
 }
 
-/// Whether an element is a table row.
 pub(super) fn is_row(name: &str) -> bool {
     matches!(name, "tr" | "row")
 }
 
-/// Whether an element is a table cell.
 pub(super) fn is_cell(name: &str) -> bool {
     matches!(name, "td" | "th" | "entry")
 }
@@ -80,7 +73,8 @@ pub(super) fn ends_row(name: &str) -> bool {
     is_row(name) || matches!(name, "table" | "thead" | "tbody" | "tfoot" | "caption")
 }
 
-/// A character as it stands above the line: a power and the number of a note are no digits of the number before them.
+/// Converts a digit or sign to its superscript form, so that an exponent or footnote number does not merge with the
+/// preceding number.
 pub(crate) const fn raised(letter: char) -> char {
     match letter {
         '0' => '\u{2070}',

@@ -1,18 +1,18 @@
-//! Markup that is opened and never closed, and hides all that follows it from a browser: in an editor people see the
-//! text, so what opened it is taken for white space of the same length.
+//! Masks unclosed markup, which would hide the rest of a page from a browser. That text is still visible in an editor,
+//! so the opening markup is replaced with spaces of the same length.
 
 use std::borrow::Cow;
 
 use crate::render::Range;
 
-/// Elements whose content is no markup: without their end tag they last to the end of the page. Programs and styles
-/// are not among them, because what follows them would be read as text.
+/// Elements with raw text content, which extend to the end of the page if unclosed. Scripts and styles are not
+/// included, because their code would then be read as text.
 const OPAQUE: &[&str] = &["title", "textarea", "iframe", "noembed", "noframes", "xmp"];
 
-/// What the text is looked at as: with what would hide its end masked, and of the same length.
+/// Returns the text with unclosed markup, PHP and CDATA delimiters masked. The length is unchanged.
 pub(super) fn masked(text: &str) -> Cow<'_, [u8]> {
     let mut bytes = Cow::Borrowed(text.as_bytes());
-    // The tokenizer counts a carriage return in its own way; a space of the same length reads the same.
+    // The tokenizer normalizes carriage returns, which affects offsets. A space is equivalent and has the same length.
     if memchr::memchr(b'\r', &bytes).is_some() {
         for byte in bytes.to_mut() {
             if *byte == b'\r' {
@@ -29,7 +29,7 @@ pub(super) fn masked(text: &str) -> Cow<'_, [u8]> {
     bytes
 }
 
-/// Comments without an end: those that begin behind the last end of a comment.
+/// Masks the openers of unclosed comments, which are all openers after the last comment end.
 fn mask_comments(bytes: &mut Cow<'_, [u8]>) {
     let last_end = ["-->", "--!>"]
         .iter()
@@ -38,7 +38,7 @@ fn mask_comments(bytes: &mut Cow<'_, [u8]>) {
     blank_from(bytes, last_end.unwrap_or(0), b"<!--", 4);
 }
 
-/// Turns each `opening` from `from` on into spaces, `length` bytes of it.
+/// Replaces the first `length` bytes of each `opening` at or after `from` with spaces.
 fn blank_from(bytes: &mut Cow<'_, [u8]>, from: usize, opening: &[u8], length: usize) {
     let found: Vec<usize> = memchr::memmem::find_iter(&bytes[from..], opening)
         .map(|at| from + at)
@@ -48,7 +48,7 @@ fn blank_from(bytes: &mut Cow<'_, [u8]>, from: usize, opening: &[u8], length: us
     }
 }
 
-/// Start tags of an element behind its last end tag.
+/// Masks an element's start tags that follow its last end tag.
 fn mask_element(bytes: &mut Cow<'_, [u8]>, name: &str) {
     let is_tag = |at: usize, opening: &str| {
         let after = at + opening.len() + name.len();
@@ -67,7 +67,7 @@ fn mask_element(bytes: &mut Cow<'_, [u8]>, name: &str) {
         .collect();
     let mut done = 0;
     for at in starts {
-        // A tag that is never closed holds all that follow.
+        // Skip start tags inside one that is already masked.
         if at >= done {
             done = memchr::memchr(b'>', &bytes[at..]).map_or(bytes.len(), |end| at + end + 1);
             bytes.to_mut()[at..done].fill(b' ');
@@ -75,13 +75,13 @@ fn mask_element(bytes: &mut Cow<'_, [u8]>, name: &str) {
     }
 }
 
-/// A tag that lasts to the end of the page because a quotation mark in it is never closed, as far as it was meant.
+/// Masks the tag at `start` up to the next `>`. Used if an unclosed quote extends the tag to the end of the page.
 pub(super) fn blank_tag(bytes: &mut Cow<'_, [u8]>, start: usize) {
     let end = memchr::memchr(b'>', &bytes[start..]).map_or(bytes.len(), |end| start + end + 1);
     bytes.to_mut()[start..end].fill(b' ');
 }
 
-/// The marks around sections of XML: what stands in them is read like all the rest.
+/// Masks CDATA delimiters, so that their content is read like any other.
 fn mask_sections(bytes: &mut Cow<'_, [u8]>) {
     if memchr::memmem::find(bytes, b"<![CDATA[").is_some() {
         blank_from(bytes, 0, b"<![CDATA[", 9);
@@ -89,7 +89,7 @@ fn mask_sections(bytes: &mut Cow<'_, [u8]>) {
     }
 }
 
-/// The pieces of PHP in a page. One that is never closed lasts to the end.
+/// Returns the ranges of PHP blocks. An unclosed block extends to the end.
 fn programs(bytes: &[u8]) -> Vec<Range> {
     let mut programs = Vec::new();
     let mut from = 0;
@@ -108,7 +108,7 @@ fn programs(bytes: &[u8]) -> Vec<Range> {
     programs
 }
 
-/// Whether a file is a program with no page around it.
+/// Whether a file is PHP without surrounding HTML.
 pub(crate) fn is_program(bytes: &[u8]) -> bool {
     let programs = programs(bytes);
     let mut from = 0;
@@ -121,7 +121,7 @@ pub(crate) fn is_program(bytes: &[u8]) -> bool {
     !programs.is_empty() && !bytes[from..].iter().any(u8::is_ascii_alphanumeric)
 }
 
-/// Makes comments of programs, whose own signs would end them too early: `$ant->walks()` is no end of a tag.
+/// Replaces PHP blocks with comments. Otherwise a `>` in code, as in `$ant->walks()`, would end them early.
 fn mask_programs(bytes: &mut Cow<'_, [u8]>) {
     const COMMENT: (&[u8], &[u8]) = (b"<!--", b"-->");
     for (start, end) in programs(bytes) {

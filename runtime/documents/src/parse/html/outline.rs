@@ -1,8 +1,8 @@
-//! The outline of a page: its markup and pieces of text in the order of the file, each with its place in the tree.
+//! The outline of a page: its markup and text runs in file order, each linked to its tree node.
 //!
-//! Tokens tell where things stand, the tree tells what they mean. A tag that would nest deeper than browsers nest is
-//! left out together with its end tag, so that no page makes the tree walk long ways. Bold words, links and their kin say
-//! nothing of where a text stands: they are no part of the tree, which would open them again in every paragraph behind.
+//! The tokenizer provides offsets, and the tree provides structure. A tag that would nest deeper than browsers allow is
+//! dropped with its end tag, which limits the cost of tree walks. Formatting elements such as `<b>` and `<a>` do not
+//! affect structure, so they are not added to the tree, whose builder would reopen them in every later paragraph.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -22,89 +22,88 @@ use super::mask::{self, masked};
 use super::tree::{self, Finished, NOWHERE, Node, Place, Shown, Tree};
 use crate::render::Range;
 
-/// Elements nest no deeper; it is where browsers stop too.
+/// Maximum nesting depth. Browsers have such a limit too.
 const DEPTH_MAX: u32 = 400;
 
-/// Most of what stands before a page in its context: the innermost elements that are open.
+/// Maximum number of open elements that a segment inherits. The innermost ones are retained.
 const AROUND_MAX: usize = 64;
 
-/// Pieces of markup that are passed over, at most, to find out what stands around a place.
+/// Maximum number of items that are scanned to find the elements enclosing an offset.
 const AHEAD_MAX: usize = 1024;
 
-/// Tags whose quotation marks are never closed, and which are read over.
+/// Maximum number of tags with an unclosed quote that are masked, each of which requires parsing again.
 const UNFINISHED_MAX: usize = 4;
 
-/// A page says little where this many letters or fewer are seen of it.
+/// A page has little text if at most this many letters and digits are visible.
 const LITTLE_LETTERS: usize = 40;
 
-/// Longest value of an attribute that is looked at, in bytes.
+/// Longer attribute values are truncated.
 const VALUE_BYTES_MAX: usize = 1024;
 
-/// Names of this length and less take no room of their own.
+/// Names up to this length are stored inline, without interning.
 const SHORT_BYTES: usize = 7;
 
-/// The name under which the tree knows a template that is seen.
+/// The element name that a visible `<template>` has in the tree.
 const SEEN_TEMPLATE: &str = "seen-template";
 
-/// How a page's tags are understood.
+/// The rules for interpreting a page's tags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// As a browser does.
+    /// The rules of a browser.
     Html,
-    /// As a browser does once a program has filled in the templates, which are what people see.
+    /// Like HTML, but the content of templates is visible.
     Component,
-    /// As they stand: names mean nothing that hides text, and an element may close itself.
+    /// Tags are taken literally: no name hides text, and elements may be self-closing.
     Xml,
 }
 
-/// What a page inherits from the one before it, of which it is the next part.
+/// The state that a segment of a page inherits from the preceding markup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Around {
-    /// Names of the elements that are open, from the outside in.
+    /// Element names, outermost first.
     open: Vec<Box<str>>,
-    /// Whether what is mostly left out is read, because there is little else.
+    /// Whether decoration is read, because the page has little other text.
     reveals: bool,
 }
 
-/// A piece of markup or text.
+/// A tag, comment or run of text.
 #[derive(Debug, Clone)]
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) range: Range,
-    /// The columns and rows that it covers, if it starts a table cell.
+    /// The columns and rows covered, if the item starts a table cell.
     pub(super) span: CellSpan,
     node: Node,
-    /// Whether a bold word, a link or their kin stands around it that is not to be seen.
+    /// Whether the item is inside a hidden formatting element.
     is_hidden: bool,
 }
 
-/// What a piece is.
 #[derive(Debug, Clone)]
 pub(super) enum Kind {
     Open(LocalName),
     Close(LocalName),
     Text,
-    /// White space between pieces of markup.
     White,
-    /// A comment or a declaration.
+    /// A comment, doctype or unterminated tag.
     Unseen,
 }
 
-/// The whole of it.
+/// The items of a page, with the tree that determines their visibility.
 pub(crate) struct Outline<'a> {
     text: Cow<'a, str>,
     items: Vec<Item>,
     tree: Finished,
     dialect: Dialect,
     reveals: bool,
-    /// Where a tag begins that does not end before the page does.
+    /// The offset of a tag that is still unterminated at the end of the page.
     unfinished: Option<usize>,
-    /// Tokens and moves in the tree.
+    /// The cost of parsing, counted in tokens and tree insertions.
     pub(super) work: u64,
 }
 
 impl<'a> Outline<'a> {
-    /// Reads a page, or a part of one that stands in `around`. Only a whole page is asked whether it says little.
+    /// Parses a whole page, or a segment with the inherited context `around`. Only a whole page is checked for having
+    /// little text.
     pub(crate) fn new(text: &'a str, dialect: Dialect, around: Option<&Around>) -> Self {
         let mut bytes = masked(text);
         let mut work = 0;
@@ -154,7 +153,7 @@ impl<'a> Outline<'a> {
         self.dialect
     }
 
-    /// Where a piece of text stands; what no tree took is shown.
+    /// Returns the placement of an item. Items that are not in the tree are visible by default.
     pub(super) fn place(&self, item: &Item) -> Place {
         let place = self.tree.places.get(item.node as usize);
         let mut place = place.copied().unwrap_or_default();
@@ -164,7 +163,7 @@ impl<'a> Outline<'a> {
         place
     }
 
-    /// Whether a reader sees what is at this place.
+    /// Whether text with this placement is read.
     pub(super) fn is_shown(&self, place: Place) -> bool {
         match place.shown {
             Shown::Always => true,
@@ -173,7 +172,7 @@ impl<'a> Outline<'a> {
         }
     }
 
-    /// The text as it was looked at: with what would hide its end turned into spaces, and of the same length.
+    /// Returns the text after masking, which preserves its length.
     pub(super) fn text(&self) -> &str {
         &self.text
     }
@@ -197,7 +196,7 @@ impl<'a> Outline<'a> {
         seen <= LITTLE_LETTERS && kept_back > seen
     }
 
-    /// What a part of the page inherits that begins at this place.
+    /// Returns the context for a segment that starts at offset `at`.
     pub(crate) fn around(&self, at: usize) -> Around {
         let next = self.items.partition_point(|item| item.range.1 <= at);
         let mut ahead = self.items[next..].iter().take(AHEAD_MAX);
@@ -208,9 +207,10 @@ impl<'a> Outline<'a> {
                 .into_iter()
                 .filter(|name| !matches!(&**name, "html" | "head" | "body"))
                 .map(|name| match Element::of(&name) {
-                    // It was seen although its name says otherwise.
+                    // The content was visible despite the element's name.
                     Element::Chrome | Element::LeftOut => "div".into(),
-                    // In a text field there is no markup until its end tag, which this part may not have.
+                    // A `<textarea>` would treat all markup as text until its end tag, which this segment may not
+                    // contain.
                     Element::Lines => "pre".into(),
                     _ => (*name).into(),
                 })
@@ -219,8 +219,8 @@ impl<'a> Outline<'a> {
         }
     }
 
-    /// Calls `each` for every stretch of markup with whether a passage begins there: tags, comments, and elements that
-    /// are not seen with all that they hold. The stretches come in order and do not overlap.
+    /// Calls `each` with every range of markup and the boundary that it forms. Markup is tags, comments, and invisible
+    /// elements with all their content. The ranges are in order and do not overlap.
     pub(crate) fn for_each_markup(&self, each: &mut dyn FnMut(Range, Begins)) {
         let mut unseen: Option<Range> = None;
         for item in &self.items {
@@ -228,7 +228,7 @@ impl<'a> Outline<'a> {
             let is_unseen = match item.kind {
                 Kind::White => continue,
                 _ if has_place => !self.is_shown(self.place(item)),
-                // An end tag, a comment or a bold word behind what is not seen may belong to it.
+                // An end tag, comment or formatting tag after invisible content may belong to that content.
                 _ => unseen.is_some(),
             };
             if is_unseen {
@@ -253,13 +253,11 @@ impl<'a> Outline<'a> {
     }
 }
 
-/// Whether a passage begins with a piece of markup.
+/// The structure that starts at a piece of markup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Begins {
     Passage,
-    /// A table row.
     Row,
-    /// Whatever follows a table row.
     AfterRow,
     Nothing,
 }
@@ -280,7 +278,7 @@ fn tag(kind: TagKind, name: LocalName, attrs: Vec<Attribute>, self_closing: Self
     }
 }
 
-/// Hands tokens on to the tree and notes where they stand.
+/// Feeds tokens to the tree builder and records their offsets.
 struct Feed<'a> {
     bytes: &'a [u8],
     builder: Option<TreeBuilder<Node, Tree>>,
@@ -289,20 +287,19 @@ struct Feed<'a> {
     texts: u32,
     finished_at: usize,
     started: Option<(Tag, usize)>,
-    /// Whether the value of the attribute that was named last is asked for.
+    /// Whether the value of the most recent attribute is needed.
     wants_value: bool,
     next_state: Option<State>,
-    /// Whether a text is read in which there is no markup until its own end tag.
+    /// Whether the tokenizer is in raw text, which has no markup until its own end tag.
     is_in_text: bool,
-    /// Start tags that were left out because they would nest too deep, by name.
+    /// Counts of the start tags that were dropped for nesting too deeply, by name.
     too_deep: HashMap<LocalName, u32>,
-    /// Bold words, links and their kin that are open, by name: with the number of its piece where one is not to be seen.
+    /// The open formatting elements by name, each with its item index if it is hidden.
     inline: HashMap<LocalName, Vec<Option<usize>>>,
-    /// The pieces from and up to which such an element hides them.
+    /// Ranges of item indices inside hidden formatting elements.
     hidden: Vec<(usize, usize)>,
-    /// Menus that are open.
     menus: Vec<Node>,
-    /// Whether each open template is seen.
+    /// Whether each open `<template>` is visible.
     templates: Vec<bool>,
 }
 
@@ -332,13 +329,12 @@ impl<'a> Feed<'a> {
         }
     }
 
-    /// A range that begins after the last one and ends inside the text, whatever the tokenizer says.
+    /// Clamps a range from the tokenizer so that it follows the previous item and ends within the text.
     fn range(&self, start: usize, end: usize) -> Range {
         let start = start.clamp(self.finished_at, self.bytes.len());
         (start, end.clamp(start, self.bytes.len()))
     }
 
-    /// Notes the text before a piece of markup, and the markup.
     fn note(&mut self, kind: Kind, range: Range, node: Node) {
         self.items.push(Item {
             kind,
@@ -384,27 +380,28 @@ impl<'a> Feed<'a> {
         builder.sink.take_made()
     }
 
-    /// Whether a drawing or a formula is open, and how deep the innermost element stands.
+    /// Returns whether the current element is in SVG or `MathML`, and its depth.
     fn innermost(&self) -> (bool, u32) {
         let Some(builder) = &self.builder else {
             return (false, 0);
         };
-        // The builder shows that element to no caller, but asks the tree for its name here.
+        // The builder does not expose its current element, but this call queries the tree for that element's name.
         let is_drawing = builder.adjusted_current_node_present_but_not_in_html_namespace();
         (is_drawing, builder.sink.depth_of_named())
     }
 
-    /// Whether an element would nest too deep. One that holds nothing but text is always let in, because the tree says
-    /// where that ends.
+    /// Whether an element would nest too deeply. Raw text elements in HTML content are always accepted, because the
+    /// tree builder determines where their text ends.
     fn is_too_deep(&self, name: &str) -> bool {
         let (is_drawing, depth) = self.innermost();
         depth >= DEPTH_MAX && (is_drawing || !holds_text_alone(name))
     }
 
-    /// Gives a tag to the tree, unless it would nest too deep.
+    /// Passes a tag to the tree builder, unless it would nest too deeply.
     fn process(&mut self, tag: Tag) -> Node {
         let is_start = tag.kind == TagKind::StartTag;
-        // The tree takes nothing but this end tag, whatever was left out before under its name.
+        // In raw text the builder accepts only this end tag, so pass it on even if start tags of that name were
+        // dropped.
         let ends_text = !is_start && std::mem::take(&mut self.is_in_text);
         if is_start && self.is_too_deep(&tag.name) {
             *self.too_deep.entry(tag.name).or_default() += 1;
@@ -431,10 +428,10 @@ impl<'a> Feed<'a> {
         made.unwrap_or(NOWHERE)
     }
 
-    /// Takes the start tag of a bold word, a link or their kin.
+    /// Handles the start tag of a formatting element.
     fn open_inline(&mut self, started: Tag) {
         let is_hidden = self.dialect != Dialect::Xml && tree::is_hidden(&started.attrs);
-        // There are links in drawings. Other such elements end a drawing that was never closed, as a line break does.
+        // Links are valid in SVG. Other formatting elements end an unclosed SVG element, as `<br>` does.
         if !matches!(&*started.name, "a" | "font") && self.innermost().0 {
             let line_break = local_name!("br");
             self.process(tag(TagKind::StartTag, line_break, Vec::new(), SelfClosing::No));
@@ -443,14 +440,14 @@ impl<'a> Feed<'a> {
         self.inline.entry(started.name).or_default().push(begins);
     }
 
-    /// Takes the end tag of one. What is never closed hides nothing.
+    /// Handles the end tag of a formatting element. An unclosed one hides nothing.
     fn close_inline(&mut self, name: &LocalName) {
         let opened = self.inline.get_mut(name).and_then(Vec::pop);
         let hidden = opened.flatten().map(|begins| (begins, self.items.len()));
         self.hidden.extend(hidden);
     }
 
-    /// Remembers that a menu has got an end tag.
+    /// Records that the innermost open `<nav>` has an end tag.
     fn close_menu(&mut self) {
         if let (Some(node), Some(builder)) = (self.menus.pop(), &self.builder) {
             builder.sink.set_closed(node);
@@ -582,7 +579,7 @@ impl Feed<'_> {
         if let Some(item) = self.items.last_mut() {
             item.span = span;
         }
-        // Browsers do not know elements that close themselves; people who write them do.
+        // Browsers ignore self-closing syntax on these elements, but authors expect it to work.
         if self_closing && matches!(Element::of(&name), Element::LeftOut | Element::Chrome) && &*name != "svg"
         {
             self.process(tag(TagKind::EndTag, name, Vec::new(), SelfClosing::No));
@@ -591,14 +588,14 @@ impl Feed<'_> {
     }
 }
 
-/// Returns the value of an attribute that counts from 1.
+/// Parses a positive integer attribute, defaulting to 1.
 fn count(attributes: &[Attribute], name: &str) -> u16 {
     let attribute = attributes.iter().find(|attribute| &*attribute.name.local == name);
     let value = attribute.and_then(|attribute| attribute.value.trim().parse().ok());
     value.unwrap_or(1).max(1)
 }
 
-/// Marks the pieces in these stretches, which may overlap.
+/// Marks the items in these index ranges as hidden. The ranges may overlap.
 fn hide(items: &mut [Item], mut stretches: Vec<(usize, usize)>) {
     stretches.sort_unstable();
     let mut done = 0;
@@ -610,7 +607,7 @@ fn hide(items: &mut [Item], mut stretches: Vec<(usize, usize)>) {
     }
 }
 
-/// Whether a browser opens such an element again in each block behind the one that it was opened in, until its end tag.
+/// Whether this is a formatting element, which a browser reopens in each following block until its end tag.
 fn is_opened_again(name: &str) -> bool {
     matches!(
         name,
@@ -630,7 +627,6 @@ fn is_opened_again(name: &str) -> bool {
     )
 }
 
-/// Whether an element holds text without markup.
 fn holds_text_alone(name: &str) -> bool {
     matches!(
         name,
@@ -638,10 +634,10 @@ fn holds_text_alone(name: &str) -> bool {
     )
 }
 
-/// The name of an element in lower case.
+/// Returns the interned lowercase name of an element.
 ///
-/// The library keeps long names that HTML does not know in lists, which a page of ever new names would make longer and
-/// longer. So these are told apart by a short form, which begins as no name does.
+/// The interner stores long unknown names in linked lists, which a page with many distinct names would grow without
+/// limit. Such names are replaced with a short hash, whose `-` prefix cannot start a real name.
 fn local(name: &[u8]) -> LocalName {
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     if name == "superscript" {
@@ -657,7 +653,7 @@ fn local(name: &[u8]) -> LocalName {
     })
 }
 
-/// The emitter of tokens; the tree says how the tokenizer goes on behind a tag.
+/// A token emitter that lets the tree builder choose the tokenizer's state after each tag.
 struct Emit<'a, 'b> {
     inner: CallbackEmitter<&'a mut Feed<'b>, (), usize>,
 }
@@ -670,7 +666,7 @@ impl ForwardingEmitter for Emit<'_, '_> {
     }
 
     fn emit_current_tag(&mut self) -> Option<State> {
-        // The tree says it, not the guess of the tokenizer.
+        // Use the tree builder's state instead of the tokenizer's guess.
         let _ = self.inner.emit_current_tag();
         self.inner.callback_mut().next_state.take()
     }

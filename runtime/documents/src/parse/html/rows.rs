@@ -1,4 +1,4 @@
-//! Table rows of HTML, `DocBook` and DITA. A row that only arranges a page is not data, and its cells stay prose.
+//! Table rows in HTML, `DocBook` and DITA. A row that is only page layout is not data, so its cells are read as prose.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,20 +8,20 @@ use super::outline::{Item, Kind, Outline};
 use crate::parse::Page;
 use crate::parse::table::{self, Row, RowKind};
 
-/// In a table without a marked header, a cell of more bytes than this is a paragraph of a page layout.
+/// In a table without a marked header, a larger cell is treated as a paragraph in a page layout.
 const CELL_BYTES_MAX: usize = 500;
 
-/// Merged cells are followed in this many columns.
+/// Merged cells are only tracked in this many leading columns.
 const MERGED_COLUMNS_MAX: usize = 64;
 
-/// Most bytes of merged cells that are repeated in one row of data.
+/// Maximum number of bytes from merged cells that are repeated in one data row.
 const REPEATED_BYTES_MAX: usize = 200;
 
-/// Merged cells that cover the next rows: their text and the number of those rows, by column.
+/// The cells that span into the next rows, by column: their text and the number of rows remaining.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Merged(BTreeMap<usize, (Arc<str>, u16)>);
 
-/// The content of a row.
+/// A summary of a row's cells, used to classify the row.
 #[derive(Default)]
 struct Survey {
     cells: usize,
@@ -35,14 +35,14 @@ struct Survey {
 enum Holds {
     #[default]
     Values,
-    /// Code, a long paragraph or several paragraphs in one cell.
+    /// Code, a long paragraph, or several paragraphs in one cell.
     Prose,
     /// Headings or tables.
     Page,
 }
 
 impl Survey {
-    /// Surveys the items that follow a row's start tag, up to the end of the row.
+    /// Summarizes the items that follow a row's start tag, up to the end of the row.
     fn of(items: &[Item], outline: &Outline<'_>) -> Self {
         let mut survey = Self::default();
         let mut is_header = false;
@@ -87,18 +87,16 @@ fn is_blank(text: &str) -> bool {
     text.split("&nbsp;").all(|part| part.trim().is_empty())
 }
 
-/// A row of data that is being read.
+/// A data row that is being parsed.
 pub(super) struct OpenRow {
     row: Row,
     kind: RowKind,
-    /// The span of the open cell.
     cell: Option<Span>,
-    /// The merged cells of the rows above.
+    /// Merged cells that span into this row from the rows above.
     above: Merged,
     repeated_bytes: usize,
 }
 
-/// The part of a table in which a row is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Section {
     Head,
@@ -106,7 +104,7 @@ pub(super) enum Section {
 }
 
 impl OpenRow {
-    /// Starts the row whose start tag these items follow, unless it is part of a page layout.
+    /// Starts a row, given the items after its start tag. Returns `None` if the row is page layout.
     pub(super) fn start(
         items: &[Item],
         outline: &Outline<'_>,
@@ -145,7 +143,6 @@ impl OpenRow {
         self.cell = Some(span);
     }
 
-    /// Ends the row.
     pub(super) fn end(mut self, page: &mut Page) {
         self.end_cell(page);
         while self.above.0.range(self.row.column()..).next().is_some() {
@@ -167,7 +164,7 @@ impl OpenRow {
         let mut text: Arc<str> = text.unwrap_or_default().into();
         for column in first..MERGED_COLUMNS_MAX.min(first + usize::from(span.columns)) {
             if column > first {
-                // A label applies to each of its columns, but a value is not doubled.
+                // A header label applies to each of its columns, but a value is not repeated.
                 if self.kind != RowKind::Header {
                     text = Arc::default();
                 }

@@ -1,11 +1,12 @@
-//! The tree of a page: which element each piece of text ends up in, as a browser would have it.
+//! A minimal DOM that determines which element contains each text run, following browser rules.
 //!
-//! Text keeps its place in the file because no text goes into the tree: each piece is a number there, and the number
-//! leads back to its range. Of each node its parent is kept and what follows from its ancestors; the order of
-//! children is that of the file, which is the order in which people wrote them.
+//! The tree holds no text. Each run is represented by its index, which maps back to its range in the file. A node
+//! stores only its parent and the properties that follow from its ancestors. Children are in file order, which is the
+//! order in which they were written.
 //!
-//! The builder keeps to the rules of browsers, and some of these cost a page's length for each of its tags. What leads to
-//! them is never given to it: elements that nest without end, and those that it would open again in every block.
+//! Some of the tree builder's rules cost time proportional to the page's length for each tag. The builder never
+//! receives the input that triggers them: unlimited nesting, and formatting elements that it would reopen in every
+//! block.
 
 use std::borrow::Cow;
 use std::cell::{Cell, Ref, RefCell};
@@ -16,58 +17,55 @@ use html5ever::{LocalName, QualName, local_name, ns};
 
 use super::element::Element;
 
-/// A node of the tree by its number.
+/// The index of a node.
 pub(super) type Node = u32;
 
-/// The node above all others.
+/// The root node.
 pub(super) const DOCUMENT: Node = 0;
 
-/// No node.
 pub(super) const NOWHERE: Node = u32::MAX;
 
 struct Entry {
     parent: Node,
     depth: u32,
     name: QualName,
-    /// The author hides it.
+    /// Whether the element's attributes hide it.
     is_hidden: bool,
-    /// Its own end tag closed it.
+    /// Whether the element has its own end tag.
     is_closed: bool,
-    /// The piece of text that it stands for.
+    /// The index of the text run, for a text node.
     text: Option<u32>,
 }
 
-/// What a node's place in the tree means for the text in it.
+/// The properties that text inherits from its ancestors in the tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Place {
-    /// The nearest element that parts passages.
+    /// The nearest enclosing element that separates passages.
     pub(super) block: Node,
     pub(super) shown: Shown,
-    /// The same outside of readings above characters.
+    /// The visibility that would apply without an enclosing ruby annotation.
     around: Shown,
     pub(super) keeps_lines: bool,
-    /// The level of the heading that it is in.
+    /// The level of the enclosing heading.
     pub(super) heading: Option<u8>,
 }
 
-/// Whether readers see something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum Shown {
     #[default]
     Always,
-    /// Where there is little else.
+    /// Visible only if the page has little other text.
     IfAlone,
     Never,
 }
 
-/// The tree under construction.
+/// The tree under construction, as a sink for the tree builder.
 pub(super) struct Tree {
     nodes: RefCell<Vec<Entry>>,
-    /// The element that was made last.
     made: Cell<Node>,
-    /// The element whose name was asked for last.
+    /// The element whose name the builder queried last.
     named: Cell<Node>,
-    /// How often something was put somewhere; the measure of its work.
+    /// The number of insertions, as a measure of cost.
     moves: Cell<u64>,
 }
 
@@ -97,17 +95,17 @@ impl Tree {
         number
     }
 
-    /// The element that was made since this was last asked.
+    /// Returns the last element that was created since the previous call.
     pub(super) fn take_made(&self) -> Option<Node> {
         Some(self.made.replace(NOWHERE)).filter(|node| *node != NOWHERE)
     }
 
-    /// Says that an element has got an end tag.
+    /// Records that an element has an end tag.
     pub(super) fn set_closed(&self, node: Node) {
         self.nodes.borrow_mut()[node as usize].is_closed = true;
     }
 
-    /// How deep the element stands whose name was asked for last.
+    /// Returns the depth of the element whose name the builder queried last.
     pub(super) fn depth_of_named(&self) -> u32 {
         let nodes = self.nodes.borrow();
         nodes
@@ -131,7 +129,7 @@ impl Tree {
         match child {
             NodeOrText::AppendNode(node) => self.put(parent, node),
             NodeOrText::AppendText(text) => {
-                // White space comes alone; the numbers of pieces have a semicolon behind them.
+                // The text is whitespace, or run indices that each end with a semicolon.
                 for number in text.split(';').filter_map(|number| number.trim().parse().ok()) {
                     let node = self.add(QualName::new(None, ns!(), local_name!("")));
                     self.nodes.borrow_mut()[node as usize].text = Some(number);
@@ -141,7 +139,7 @@ impl Tree {
         }
     }
 
-    /// The nodes of the pieces of text, and what each node's place means.
+    /// Finds the node of each text run and computes the placement of each node.
     pub(super) fn finish(self, pieces: usize) -> Finished {
         let nodes = self.nodes.into_inner();
         let mut texts = vec![NOWHERE; pieces];
@@ -160,17 +158,15 @@ impl Tree {
     }
 }
 
-/// A tree that is complete.
 pub(super) struct Finished {
     pub(super) places: Vec<Place>,
     pub(super) names: Vec<LocalName>,
     pub(super) parents: Vec<Node>,
-    /// The node of each piece of text.
     pub(super) texts: Vec<Node>,
 }
 
 impl Finished {
-    /// The elements around a node from the outside in, with a limit on the inner ones.
+    /// Returns the names of a node's `most` innermost ancestors, outermost first.
     pub(super) fn around(&self, node: Node, most: usize) -> Vec<LocalName> {
         let mut names = Vec::new();
         let mut at = self.parents.get(node as usize).copied().unwrap_or(NOWHERE);
@@ -183,7 +179,8 @@ impl Finished {
     }
 }
 
-/// Menus that hold the page: what was never closed, and what has the page's own text in it.
+/// Returns for each node whether it is a `<nav>` that must be read, because it is unclosed or contains the page's main
+/// content.
 fn revealed(nodes: &[Entry]) -> Vec<bool> {
     let mut holds_page = vec![false; nodes.len()];
     for entry in nodes {
@@ -194,7 +191,7 @@ fn revealed(nodes: &[Entry]) -> Vec<bool> {
             continue;
         }
         let mut at = entry.parent as usize;
-        // Above one that is known to hold it, all others are known, too.
+        // The ancestors of a marked node are already marked.
         while holds_page.get(at) == Some(&false) {
             holds_page[at] = true;
             at = nodes[at].parent as usize;
@@ -206,8 +203,8 @@ fn revealed(nodes: &[Entry]) -> Vec<bool> {
         .collect()
 }
 
-/// What each node's place means. Parents may have been made after their children, so each way up is walked until
-/// something known, and every node is decided once.
+/// Computes the placement of every node. A parent may have been created after its children, so this walks up to the
+/// nearest computed ancestor. Each node is computed once.
 fn places(nodes: &[Entry], revealed: &[bool]) -> Vec<Place> {
     let mut places: Vec<Option<Place>> = vec![None; nodes.len()];
     let mut way = Vec::new();
@@ -253,7 +250,7 @@ fn place(entry: &Entry, node: Node, is_revealed: bool, above: Place) -> Place {
         _ => Shown::Always,
     };
     let around = above.around.max(own);
-    // A block in a reading that was never closed is none.
+    // A block inside an unclosed ruby annotation is not part of the annotation.
     let shown = if element.parts_passages() {
         around
     } else {
@@ -275,7 +272,7 @@ fn place(entry: &Entry, node: Node, is_revealed: bool, above: Place) -> Place {
     }
 }
 
-/// Whether attributes say that an element is not to be seen.
+/// Whether the attributes hide an element.
 pub(super) fn is_hidden(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| match &*attribute.name.local {
         "hidden" => !attribute.value.eq_ignore_ascii_case("until-found"),
@@ -364,7 +361,7 @@ impl TreeSink for Tree {
     }
 
     fn reparent_children(&self, node: &Node, new_parent: &Node) {
-        // Only for elements that would be opened again is a node's room emptied, and none of these comes here.
+        // The builder only reparents children for formatting elements, which it never receives.
         let mut nodes = self.nodes.borrow_mut();
         for child in nodes.iter_mut().filter(|entry| entry.parent == *node) {
             child.parent = *new_parent;

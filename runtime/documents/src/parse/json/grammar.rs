@@ -1,20 +1,19 @@
-//! Whether a text is JSON or one of its relatives from its first sign to its last.
+//! Checks whether a whole text is JSON or a related format.
 //!
-//! Names and first signs mislead: a template begins with `{% %}`, a server answers with an error in words under the name of
-//! a `.json` file. Read as data, such a text loses its spaces, so what is not data throughout is read as it stands. What
-//! people and programs add to JSON is known here: values in lines, comments, commas at the end, names without quotes.
+//! File names and first bytes can mislead: a template starts with `{% %}`, and a `.json` file may hold a server's
+//! plain-text error. Parsing such a text as data would lose its spaces, so anything that is not data throughout is read
+//! as plain text. Common extensions are accepted: one value per line, comments, trailing commas and unquoted names.
 
-/// What may come next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     Value,
     Name,
     Colon,
-    /// A comma, or the end of a list or an object.
+    /// A comma, or the end of an array or object.
     Comma,
 }
 
-/// Whether it is data.
+/// Whether the whole text is JSON, allowing common extensions.
 pub(crate) fn is_data(text: &[u8]) -> bool {
     let mut reader = Reader {
         text,
@@ -34,12 +33,12 @@ pub(crate) fn is_data(text: &[u8]) -> bool {
 struct Reader<'a> {
     text: &'a [u8],
     at: usize,
-    /// The brackets that are open.
     open: Vec<u8>,
 }
 
 impl Reader<'_> {
-    /// Takes what begins with this sign, and says what may follow; nothing where it may not stand there.
+    /// Consumes the token that starts with `sign`. Returns the token expected next, or `None` if this one is invalid
+    /// here.
     fn take(&mut self, next: Next, sign: u8) -> Option<Next> {
         match (next, sign) {
             (Next::Value, b'{' | b'[') => {
@@ -86,7 +85,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The next sign that is neither white space nor in a comment.
+    /// Skips whitespace and comments, and returns the next byte without consuming it.
     fn next_sign(&mut self) -> Option<u8> {
         loop {
             let rest = self.text.get(self.at..)?;
@@ -104,7 +103,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Goes over a string; false where its line ends before it does.
+    /// Skips a string. Returns `false` if it is not closed on the same line.
     fn string(&mut self) -> bool {
         let quote = self.text[self.at];
         self.at += 1;
@@ -130,7 +129,7 @@ impl Reader<'_> {
     }
 }
 
-/// Whether a word without quotes is a value: a number, or one of a few names.
+/// Whether an unquoted word is a number or a literal such as `true`.
 fn is_value(word: &[u8]) -> bool {
     let digits = word.strip_prefix(b"-").or_else(|| word.strip_prefix(b"+"));
     match digits.unwrap_or(word) {

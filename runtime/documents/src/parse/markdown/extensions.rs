@@ -18,31 +18,28 @@ const INDENT_MAX: usize = 64;
 /// The meaning of an indented block.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Indented {
-    /// It is code.
     #[default]
     Code,
-    /// It continues a list item or an admonition of the previous segment.
+    /// Continues a list item or an admonition from the previous segment.
     Continuation,
-    /// It is always prose, as in MDX.
+    /// Always prose, as in MDX.
     Prose,
 }
 
-/// A rewritten text.
 pub(super) struct Rewritten<'a> {
     pub(super) text: Cow<'a, str>,
-    /// The ends of lines that also end a passage, in ascending order.
+    /// The offsets of line ends that also end a passage, in ascending order.
     pub(super) title_ends: Vec<usize>,
-    /// The meaning of an indented block at the start of the next segment.
     pub(super) next: Indented,
 }
 
-/// Whether a name is that of a note, a warning or a similar box of prose.
+/// Whether `name` is a kind of admonition, such as `note` or `warning`.
 pub(in crate::parse) fn is_admonition(name: &str) -> bool {
     let names = "admonition attention caution danger error hint important note seealso tip warning";
     names.split(' ').any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// Rewrites a text that starts inside of these blocks.
+/// Rewrites a text that starts inside the blocks `open`.
 pub(super) fn rewrite(text: &str, open: Open) -> Rewritten<'_> {
     let indented = open.indented;
     let mut rewriter = Rewriter {
@@ -99,7 +96,6 @@ struct Rewriter<'a> {
     bytes: Cow<'a, [u8]>,
     title_ends: Vec<usize>,
     indented: Indented,
-    /// Whether the previous line ended a block.
     starts_block: bool,
 }
 
@@ -108,7 +104,7 @@ impl Rewriter<'_> {
         self.bytes.to_mut()[range].fill(byte);
     }
 
-    /// Rewrites a line outside of fences.
+    /// Rewrites a line outside fenced code blocks.
     fn line(&mut self, indent: Range<usize>, content: &str) {
         let start = indent.end;
         let end = indent.end + content.len();
@@ -160,7 +156,7 @@ fn opens_container(content: &str) -> bool {
     is_number || matches!(marker, "-" | "*" | "+") || admonition_title(content).is_some()
 }
 
-/// Returns the title's range in a line of `MkDocs` such as `!!! note "Title"` or `=== "Tab"`.
+/// Returns the range of the title in a `MkDocs` line such as `!!! note "Title"` or `=== "Tab"`.
 fn admonition_title(content: &str) -> Option<Range<usize>> {
     let (marker, rest) = content.split_once(' ')?;
     let is_tab = matches!(marker, "===" | "===+" | "===!");
@@ -184,11 +180,11 @@ fn admonition_title(content: &str) -> Option<Range<usize>> {
     (!is_tab && is_admonition(kind)).then(|| content.len() - title.len()..content.len())
 }
 
-/// Returns the title's range in a line of Docusaurus or `VitePress` such as `:::tip[Title]` or `::: tip Title`.
+/// Returns the range of the title in a Docusaurus or `VitePress` line such as `:::tip[Title]` or `::: tip Title`.
 fn container_title(content: &str) -> Option<Range<usize>> {
     let kind = content.strip_prefix(":::")?.trim_start_matches([':', ' ']);
     let title = kind.trim_start_matches(|sign: char| sign != ' ' && sign != '[');
-    // A dotted name is that of a documented object, and is kept.
+    // A dotted name refers to a documented object, so it is preserved.
     let is_object = title.is_empty() && kind.contains('.') && !kind.starts_with('{');
     let title = if is_object { kind } else { title };
     let start = content.len() - title.len();
@@ -200,7 +196,7 @@ fn is_bare_container(content: &str) -> bool {
     container_title(content).is_some_and(|title| title.is_empty())
 }
 
-/// Whether a line is only a tag of a template language: `{{< note >}}`, `{{% tab %}}` or `{% raw %}`.
+/// Whether a line is only a template tag: `{{< note >}}`, `{{% tab %}}` or `{% raw %}`.
 fn is_shortcode(content: &str) -> bool {
     let pairs = [("{{<", ">}}"), ("{{%", "%}}"), ("{%", "%}")];
     pairs
@@ -208,7 +204,7 @@ fn is_shortcode(content: &str) -> bool {
         .any(|(open, close)| is_enclosed(content, open, close))
 }
 
-/// Whether a line is only a tag of an MDX component, or a comment.
+/// Whether a line is only an MDX component tag or comment.
 fn is_component(content: &str) -> bool {
     let is_named = content
         .trim_start_matches(['<', '/'])

@@ -1,4 +1,4 @@
-//! The blocks of `AsciiDoc`: section titles, listings and tables.
+//! `AsciiDoc` section titles, code blocks and tables.
 
 use super::{Block, Extent, Opening, is_blank, push_tail};
 use crate::parse::Page;
@@ -7,18 +7,16 @@ use crate::parse::table::{self, Row, RowKind};
 
 const TABLE_DELIMITER: &str = "|===";
 
-/// A table between two lines of `|===`.
+/// A table between two `|===` lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Table {
     /// The number of columns, once it is known.
     columns: Option<usize>,
-    /// The kind of the next row.
     kind: RowKind,
-    /// The column of the current cell.
     column: usize,
 }
 
-/// Returns the block that starts in the first line, or in the second one if the first has its attributes.
+/// Returns the block that starts on the first line, or on the second if the first holds its attributes.
 pub(super) fn opening(lines: &[Line<'_>], page: &Page) -> Option<Opening> {
     let attributes = Some(lines[0].1.trim_end()).filter(|line| is_attributes(line));
     let markup = 1 + usize::from(attributes.is_some());
@@ -71,7 +69,7 @@ fn declared_columns(attributes: &str) -> Option<usize> {
     )
 }
 
-/// Adds a line outside of blocks.
+/// Adds a line that is outside any block.
 pub(super) fn push((start, line): Line<'_>, prose: &mut Lines, page: &mut Page) {
     let title = line.trim_start_matches('=');
     let level = line.len() - title.len();
@@ -93,7 +91,7 @@ impl Table {
         let end = lines
             .iter()
             .position(|(_, line)| line.starts_with(TABLE_DELIMITER));
-        // A row is open from its first `|` on.
+        // A row starts at its first `|`.
         let mut row = (self.column > 0).then(|| Row::at(self.column));
         for (start, line) in lines[..end.unwrap_or(lines.len())].iter().copied() {
             let mut rest = line;
@@ -106,7 +104,7 @@ impl Table {
                 cells += 1;
             }
             push_tail((start, line), rest, page);
-            // The first row is the first line, or all cells up to an empty line if each has a line of its own.
+            // The first row is the first line or, with one cell per line, all cells up to a blank line.
             if self.columns.is_none() && (cells > 1 || is_blank(line)) {
                 self.columns = row.as_ref().map(|row| row.column() + 1);
             }
@@ -151,7 +149,7 @@ fn next_cell(text: &str) -> Option<usize> {
     bars.find(|at| !text[..*at].ends_with('\\'))
 }
 
-/// Removes the next cell's format, such as the `a` of `a|` or the `^` of `^|`, from the text before it.
+/// Strips the next cell's format specifier, such as the `a` of `a|` or the `^` of `^|`, from the preceding text.
 fn without_format(text: &str) -> &str {
     let (before, format) = text.rsplit_once(' ').unwrap_or(("", text));
     let style = format.trim_start_matches(['<', '^', '>', '.']);

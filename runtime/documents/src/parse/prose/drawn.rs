@@ -1,5 +1,5 @@
-//! Tables that are drawn in plain text: with bars (Markdown, Org, SQL shells, reStructuredText grids), or with rules
-//! that mark the columns (reStructuredText simple tables).
+//! Tables drawn in plain text, either with bars (Markdown, Org, SQL shells, reStructuredText grids) or with horizontal
+//! rules that mark the columns (reStructuredText simple tables).
 
 use std::sync::Arc;
 
@@ -8,32 +8,31 @@ use crate::parse::Page;
 use crate::parse::lines::{self, Line};
 use crate::parse::table::{self, Row, RowKind};
 
-/// The signs between cells.
+/// The characters that separate cells.
 const BARS: [char; 3] = ['|', '\u{2502}', '\u{2503}'];
 
-/// Most lines of a header.
 const HEADER_LINES_MAX: usize = 4;
 
-/// Most columns of a table without bars.
+/// Maximum number of columns in a table without bars.
 const RULED_COLUMNS_MAX: usize = 64;
 
-/// The lines in which a grid is recognized.
+/// Maximum number of lines that are inspected to recognize a grid table.
 const GRID_LINES_MAX: usize = 40;
 
-/// A drawn table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Table {
     /// The character position of each column after the first. Empty for a table with bars.
     columns: Arc<[usize]>,
-    /// Whether it starts with a rule. Its cells may then wrap, and without bars it ends with a rule.
+    /// Whether the table starts with a horizontal rule. If so, its cells may wrap, and a table without bars also ends
+    /// with a rule.
     is_framed: bool,
-    /// How many of the next lines belong to the header.
+    /// Number of header lines that remain to be read.
     header_lines: usize,
-    /// Whether rules separate all its rows, as in a grid table of reStructuredText.
+    /// Whether horizontal rules separate all rows, as in a reStructuredText grid table.
     is_grid: bool,
 }
 
-/// Returns the table that starts in the first line.
+/// Returns the table that starts on the first line.
 pub(super) fn opening(lines: &[Line<'_>]) -> Option<Opening> {
     let first = lines[0].1;
     let second = lines.get(1)?.1;
@@ -70,7 +69,7 @@ pub(super) fn opening(lines: &[Line<'_>]) -> Option<Opening> {
     })
 }
 
-/// Whether a framed table has more rules than a database's client draws, which has one below the header.
+/// Whether a framed table has more horizontal rules than the three that a database client draws.
 fn is_grid(lines: &[Line<'_>]) -> bool {
     let table = lines
         .iter()
@@ -84,7 +83,7 @@ fn is_between_bars(line: &str) -> bool {
     content.starts_with(BARS) && content.ends_with(BARS) && content.matches(BARS).count() > 2
 }
 
-/// Returns where the columns after the first start in a rule such as `====  ======`.
+/// Returns the start of each column but the first, given a horizontal rule such as `====  ======`.
 fn ruled_columns(rule: &str) -> Option<Vec<usize>> {
     let is_run = |run: &str| run.len() >= 2 && run.trim_matches(['=', '-']).is_empty();
     if !rule.is_ascii() || !rule.split_whitespace().all(is_run) {
@@ -97,7 +96,7 @@ fn ruled_columns(rule: &str) -> Option<Vec<usize>> {
 }
 
 impl Table {
-    /// Counts the lines above the rule that ends the header. In a frame, only a rule of `=` does that.
+    /// Counts the lines above the horizontal rule that ends the header. In a framed table, that rule must use `=`.
     fn count_header_lines(&self, lines: &[Line<'_>]) -> usize {
         let in_table = |(_, line): &&Line<'_>| lines::is_rule(line) || self.cells((0, line)).is_some();
         let top: Vec<&str> = lines
@@ -111,7 +110,7 @@ impl Table {
         count.filter(|count| count + 1 < top.len()).unwrap_or(0)
     }
 
-    /// Returns the kind of the next row. A table of reStructuredText always marks its header.
+    /// Returns the kind of the next row. A reStructuredText table always marks its header.
     fn kind(&self) -> RowKind {
         match self.header_lines {
             1.. => RowKind::Header,
@@ -120,7 +119,7 @@ impl Table {
         }
     }
 
-    /// Splits a line into cells. Returns nothing if it is not a row of this table.
+    /// Splits a line into cells. Returns `None` if it is not a row of this table.
     fn cells<'a>(&self, (start, line): Line<'a>) -> Option<Vec<Line<'a>>> {
         let line = line.trim_end();
         if self.columns.is_empty() {
@@ -179,17 +178,16 @@ fn between_bars((start, line): Line<'_>) -> Vec<Line<'_>> {
     cells
 }
 
-/// A row whose last cell may continue in the next line.
+/// A row whose last cell may continue on the next line.
 #[derive(Default)]
 struct Pending<'a> {
-    /// The lines of each cell.
     cells: Vec<Vec<Line<'a>>>,
     kind: RowKind,
 }
 
 impl<'a> Pending<'a> {
-    /// Adds a line that continues only the last cell. Other cells cannot be joined, because a passage's text must be in
-    /// the order of the file.
+    /// Adds a line if it continues only the last cell, and returns whether it was consumed. Other cells cannot be
+    /// continued, because a passage's text must be in file order.
     fn continue_with(&mut self, cells: &[Line<'a>]) -> bool {
         let Some(column) = cells.iter().position(|(_, cell)| !is_blank(cell)) else {
             return true;

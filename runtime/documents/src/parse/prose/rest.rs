@@ -1,4 +1,4 @@
-//! The blocks of reStructuredText: literal blocks, code directives, admonitions and list tables.
+//! reStructuredText literal blocks, code directives, admonitions and list tables.
 
 use super::{Block, Extent, Opening, end_of_indented, indent, is_blank, push_tail};
 use crate::parse::Page;
@@ -6,7 +6,6 @@ use crate::parse::lines::{Line, Lines};
 use crate::parse::markdown::is_admonition;
 use crate::parse::table::{self, Row, RowKind};
 
-/// Directives whose content is code.
 const CODE: [&str; 11] = [
     "code",
     "code-block",
@@ -24,13 +23,11 @@ const CODE: [&str; 11] = [
 /// A `list-table` directive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ListTable {
-    /// The indentation of the directive.
     outer: usize,
-    /// The indentation of the rows, once it is known.
+    /// `None` until the first row is read.
     rows: Option<usize>,
-    /// How many header rows have yet to be read.
+    /// Number of header rows that remain to be read.
     header_rows: usize,
-    /// The column of the current cell.
     column: usize,
 }
 
@@ -40,7 +37,7 @@ fn directive(line: &str) -> Option<(&str, &str)> {
     Some((name.trim(), rest))
 }
 
-/// Returns the block that starts in the first line. The title of a table is added to the page.
+/// Returns the block that starts on the first line. A table's title is written to `page`.
 pub(super) fn opening(lines: &[Line<'_>], page: &mut Page) -> Option<Opening> {
     let (_, line) = lines[0];
     if line.trim_start().starts_with(">>> ") && !page.current.has_text() && is_session(lines) {
@@ -74,13 +71,13 @@ pub(super) fn opening(lines: &[Line<'_>], page: &mut Page) -> Option<Opening> {
     Some(Opening { markup, block })
 }
 
-/// Whether lines that start with `>>>` are Python, and not a reply in a quoted mail.
+/// Whether a line that starts with `>>>` is Python, rather than a quoted reply in an email.
 fn is_session(lines: &[Line<'_>]) -> bool {
     let (_, line) = lines[0];
     indent(line) > 0 || line.contains(['(', '=', '[']) || line.contains("import ")
 }
 
-/// Returns the literal block that the first line announces with `::`.
+/// Returns the literal block that the first line introduces with `::`.
 pub(super) fn literal_after(lines: &[Line<'_>]) -> Option<Opening> {
     let (_, line) = lines[0];
     let content = line.trim();
@@ -107,7 +104,7 @@ pub(super) fn literal_after(lines: &[Line<'_>]) -> Option<Opening> {
     })
 }
 
-/// Adds a line of prose. Link targets and the markers of admonitions are left out.
+/// Adds a line of prose, omitting link targets and admonition markers.
 pub(super) fn push((start, line): Line<'_>, prose: &mut Lines, page: &mut Page) {
     let content = line.trim();
     let shown = match directive(line) {
@@ -155,7 +152,6 @@ impl ListTable {
     }
 }
 
-/// Returns the text of a list item.
 fn item(content: &str) -> Option<&str> {
     let rest = content.strip_prefix(['*', '-', '+'])?;
     (rest.is_empty() || rest.starts_with(char::is_whitespace)).then(|| rest.trim_start())

@@ -1,36 +1,36 @@
-//! Splits separated values into cells. A quotation mark that is not closed at the end of a cell is ordinary text.
+//! Splits delimiter-separated values into cells. A quotation mark that is not closed at the end of a cell is ordinary
+//! text.
 
 use crate::render::Range;
 
-/// Most unescaped quotation marks inside of a quoted cell. The limit keeps the work linear.
+/// Maximum number of unescaped quotation marks inside a quoted cell. The limit keeps parsing linear.
 const STRAYS_MAX: usize = 16;
 
-/// One cell.
+/// The offsets of one cell in the text.
 #[derive(Debug)]
 pub(crate) struct Cell {
     /// The position after the previous delimiter or line break.
     pub(crate) start: usize,
-    /// The position after its own delimiter or line break.
+    /// The position after this cell's delimiter or line break.
     pub(crate) end: usize,
-    /// Its text without the enclosing quotation marks.
+    /// The range without enclosing quotation marks.
     pub(crate) content: Range,
-    /// Its text with them.
+    /// The range including enclosing quotation marks.
     pub(super) written: Range,
     pub(crate) is_quoted: bool,
     pub(crate) ends_row: bool,
 }
 
-/// Whether a text was cut out of a quoted cell, at each of its ends.
+/// Whether a segment starts or ends inside a quoted cell.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Edges {
     pub(crate) starts_quoted: bool,
     pub(crate) ends_quoted: bool,
 }
 
-/// The cells of a text, row by row.
+/// An iterator over the cells of a text, row by row.
 pub(crate) struct Cells<'a> {
     bytes: &'a [u8],
-    /// The start of the next cell, if there is one.
     next: Option<usize>,
     delimiter: u8,
     edges: Edges,

@@ -1,12 +1,12 @@
-//! Infers the delimiter and the title rows of separated values from the first rows.
+//! Infers the delimiter and the title rows of a CSV file from its first rows.
 
 use super::cells::{Cells, Edges};
 use crate::parse::header::{self, SAMPLE_ROWS};
 
-/// The delimiters. Of two that fit equally well, the later one is chosen: decimal commas are common between the others.
+/// The candidate delimiters. A tie goes to the later one, because decimal commas are common in files that use
+/// semicolons or tabs.
 pub(crate) const DELIMITERS: [u8; 4] = [b'|', b',', b';', b'\t'];
 
-/// Size of the sample.
 const SAMPLE_BYTES: usize = 64 * 1024;
 
 /// Returns the delimiter that a first line such as `sep=;` declares, and the length of that line.
@@ -44,7 +44,7 @@ pub(super) fn table_start(text: &str, start: usize, delimiter: u8) -> (usize, us
     (*starts.get(header.start).unwrap_or(&start), *end.unwrap_or(&0))
 }
 
-/// Returns the starts and the cells of the first rows that have text.
+/// Returns the start offsets and cells of the first non-empty rows.
 fn sample(text: &str, start: usize, delimiter: u8) -> (Vec<usize>, Vec<Vec<String>>) {
     let text = &text[..text.floor_char_boundary(SAMPLE_BYTES)];
     let mut rows = Vec::new();

@@ -1,4 +1,5 @@
-//! Locates the blocks of a Word document. The file has no fixed layout, so pages are used only where they are known.
+//! Assigns locations to the blocks of a Word document. The file has no fixed layout, so page numbers are used only if
+//! the page breaks are known.
 
 use anthill_contracts::ports::extractor::Part;
 use anthill_text::line::shortened;
@@ -12,7 +13,7 @@ pub(super) const EXPLICIT_BREAK: char = '\u{C}';
 /// A page break that Word recorded when it last laid out the document.
 pub(super) const RENDERED_BREAK: char = '\u{B}';
 
-/// Lines that fit on a page with any usual font, and the bytes of such a line.
+/// The number of lines that fit on a page in any common font. `LINE_BYTES` is the length of such a line.
 const PAGE_LINES: usize = 24;
 const LINE_BYTES: usize = 80;
 
@@ -94,7 +95,8 @@ pub(super) fn write_by_page(blocks: &[Block], mark: char, text: &mut Text) -> Re
     Ok(())
 }
 
-/// Locates text by its heading, or by counting where there is none.
+/// Writes blocks with their section heading as the location. Before the first heading, paragraphs and tables are
+/// numbered instead.
 pub(super) fn write_by_section(blocks: &[Block], text: &mut Text) -> Result<()> {
     let mut is_in_section = false;
     let mut paragraphs = 0;
@@ -124,7 +126,7 @@ pub(super) fn write_by_section(blocks: &[Block], text: &mut Text) -> Result<()> 
     Ok(())
 }
 
-/// Word records a break in each cell of the row that it splits.
+/// Counts the page breaks in a table row. Word records a break in each cell of a row that it splits.
 fn breaks(row: &[String], mark: char) -> usize {
     row.iter()
         .map(|cell| cell.matches(mark).count())

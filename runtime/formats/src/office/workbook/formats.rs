@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::limits::{Budget, Result, TEXT_BYTES_MAX};
 use crate::office::xml;
 
-/// The format codes of one sheet's cells, by row and column from 0.
+/// The format codes of one sheet's cells, by 0-based row and column.
 pub(super) type Codes = HashMap<(u32, u32), Rc<str>>;
 
 /// The file version of Excel 97 and later.

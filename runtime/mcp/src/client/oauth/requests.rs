@@ -1,4 +1,5 @@
-//! rmcp's requests to an authorization server, under the address rules of tools. The MCP server chooses their URLs.
+//! Sends rmcp's requests to an authorization server. The MCP server chooses their URLs, so the address rules of tools
+//! apply.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -69,7 +70,8 @@ fn normalize(response: &mut axum::http::Response<Vec<u8>>) {
     *response.body_mut() = body.to_string().into_bytes();
 }
 
-/// Checks a URL that a server has named. An address must be the server's own, or one that a name could lead to over HTTPS.
+/// Checks a URL that a server supplied. An IP address must be the MCP server's own, or else use HTTPS and be one that a
+/// host name may resolve to.
 fn allowed(text: &str, server: &Url, rules: &NetworkRules) -> Result<Url, String> {
     let url = endpoint(text, rules).map_err(|problem| format!("the authorization server {problem}"))?;
     match url

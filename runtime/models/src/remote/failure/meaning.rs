@@ -1,15 +1,16 @@
-//! What an error means, from its status, its code and, last, its words.
+//! Classification of provider errors by status, code and message.
 //!
-//! No provider keeps to the statuses alone: an account without money answers 400, 402, 403 or 429, a prompt that is too
-//! long 400, 413, 429 or 500, a filter 400 or 403, and many gateways answer 200 with an error in it. So codes count before
-//! statuses, and words where neither says it: phrases that name one thing, and pairs of whom it is about and what is wrong
-//! with them. What no phrase here knows is found by its repetition (`alike.rs`).
+//! Statuses alone are unreliable. An account without credit gets 400, 402, 403 or 429; an overlong prompt 400, 413, 429
+//! or 500; a filtered request 400 or 403; and many gateways return errors with status 200. So codes take precedence
+//! over statuses, and the message is the last resort. It is searched for specific phrases, and for a subject (such as
+//! "account") paired with a problem (such as "suspended"). Account errors that match no phrase are detected by their
+//! repetition (see `rejection_streak.rs`).
 //!
-//! The order matters: a rate that is exceeded is told with words about quotas, bills and tokens, so it is looked for first.
+//! The order of the checks matters. Rate limit messages mention quotas, billing and tokens, so they are matched first.
 
 use super::{FailureKind, Said};
 
-/// Codes of a content filter. All codes are compared in small letters and digits alone.
+/// Codes of a content filter. All codes are compared in lowercase, using only letters and digits.
 const FILTER_CODES: [&str; 9] = [
     "biopolicy",
     "contentfilter",
@@ -39,13 +40,13 @@ const FILTER_WORDS: [&str; 13] = [
     "usage polic",
 ];
 
-/// Codes of a rate that is exceeded for now.
+/// Codes of a temporary rate limit.
 const RATE_CODES: [&str; 4] = ["ratelimit", "toomanyrequests", "throttl", "slowdown"];
 
-/// Phrases of a rate that is exceeded for now.
+/// Phrases of a temporary rate limit.
 const RATE_WORDS: [&str; 3] = ["rate limit", "too many requests", "throttl"];
 
-/// Phrases of a limit that a short wait lifts.
+/// Phrases of a limit that resets after a short wait.
 const WAIT_WORDS: [&str; 5] = [
     "per minute",
     "per second",
@@ -83,10 +84,10 @@ const LENGTH_WORDS: [&str; 13] = [
     "maximum input length",
 ];
 
-/// Phrases of a single request above what a minute allows: no wait makes it fit.
+/// Phrases of a single request that exceeds the per-minute limit, so that waiting cannot help.
 const ABOVE_RATE_WORDS: [&str; 3] = ["request too large", "must be reduced", "reduce your message size"];
 
-/// Codes of a model that is not there.
+/// Codes of an unknown model.
 const MODEL_CODES: [&str; 7] = [
     "modelnotfound",
     "nosuchmodel",
@@ -97,7 +98,7 @@ const MODEL_CODES: [&str; 7] = [
     "deploymentnotfound",
 ];
 
-/// Phrases of a model that is not there.
+/// Phrases of an unknown model.
 const MODEL_WORDS: [&str; 5] = [
     "valid model",
     "invalid model",
@@ -106,7 +107,7 @@ const MODEL_WORDS: [&str; 5] = [
     "model not found",
 ];
 
-/// Codes of a key that is not accepted.
+/// Codes of a rejected key.
 const KEY_CODES: [&str; 9] = [
     "apikey",
     "authentication",
@@ -119,7 +120,7 @@ const KEY_CODES: [&str; 9] = [
     "invalidsignature",
 ];
 
-/// Codes of an account that is not served.
+/// Codes of a problem with the account.
 const ACCOUNT_CODES: [&str; 19] = [
     "quota",
     "billing",
@@ -142,7 +143,7 @@ const ACCOUNT_CODES: [&str; 19] = [
     "accessterminated",
 ];
 
-/// Phrases of an account that is not served.
+/// Phrases of a problem with the account.
 const ACCOUNT_WORDS: [&str; 13] = [
     "credit balance",
     "insufficient balance",
@@ -170,7 +171,7 @@ const CAP_WORDS: [&str; 6] = [
     "per month",
 ];
 
-/// Whom a refusal of an account is about.
+/// Subjects of an error about the account.
 const ACCOUNTS: [&str; 11] = [
     "account",
     "organization",
@@ -185,7 +186,7 @@ const ACCOUNTS: [&str; 11] = [
     "free tier",
 ];
 
-/// Whom a refusal of a key is about.
+/// Subjects of an error about the key.
 const KEYS: [&str; 7] = [
     "api key",
     "api-key",
@@ -196,7 +197,7 @@ const KEYS: [&str; 7] = [
     "invalid key",
 ];
 
-/// What is wrong with an account or a key.
+/// Words that describe a problem with an account or a key.
 const STATES: [&str; 21] = [
     "flagged",
     "banned",
@@ -221,17 +222,17 @@ const STATES: [&str; 21] = [
     "missing",
 ];
 
-/// What follows from an error with this status, where there is one.
+/// Classifies an error from its body and, if there is one, its HTTP status.
 pub(super) fn of(status: Option<u16>, said: &Said) -> FailureKind {
     let (code, words) = forms(said);
     let code_has = |names: &[&str]| names.iter().any(|name| code.contains(name));
     let words_have = |phrases: &[&str]| phrases.iter().any(|phrase| words.contains(phrase));
-    // What a server says of itself while it fails is no verdict on the request.
+    // The message of a server error describes the server and not the request.
     let is_verdict = status.is_none_or(|status| status < 500);
     let is_wrong = |whom: &[&str]| is_verdict && says_wrong(&words, whom);
     let is_limited =
         status == Some(429) || code_has(&RATE_CODES) || words_have(&RATE_WORDS) || words_have(&WAIT_WORDS);
-    // An account is flagged and moderated in the same words as a document.
+    // Providers use the same words for a flagged account as for a flagged document.
     let is_of_account = code_has(&ACCOUNT_CODES) || code_has(&KEY_CODES) || is_wrong(&ACCOUNTS);
     let is_filter = is_verdict && !is_limited && !is_of_account && words_have(&FILTER_WORDS);
     if code_has(&FILTER_CODES) || is_filter {
@@ -259,7 +260,7 @@ pub(super) fn of(status: Option<u16>, said: &Said) -> FailureKind {
     of_status(status, &code)
 }
 
-/// Whether an error that may pass is a rate limit. Within a stream it has a code and no status.
+/// Whether a transient error is a rate limit. Errors within a stream have a code but no status.
 pub(super) fn is_rate_limit(status: Option<u16>, said: &Said) -> bool {
     let (code, _) = forms(said);
     status.map_or_else(
@@ -268,8 +269,8 @@ pub(super) fn is_rate_limit(status: Option<u16>, said: &Said) -> bool {
     )
 }
 
-/// A limit that was reached: of one request, of the account, or, most often, of this minute. What says how long to wait
-/// will pass, whatever else it says of plans and bills.
+/// Classifies a limit error as a request that is too large, an exhausted account or, most often, a temporary rate
+/// limit. A message that gives a wait is transient even if it mentions plans or billing.
 fn of_limit(said: &Said, code: &str, words: &str) -> FailureKind {
     let has = |text: &str, parts: &[&str]| parts.iter().any(|part| text.contains(part));
     if has(code, &LENGTH_CODES) || has(words, &ABOVE_RATE_WORDS) || asks_above_limit(words) {
@@ -294,11 +295,11 @@ fn of_limit(said: &Said, code: &str, words: &str) -> FailureKind {
     }
 }
 
-/// What a status alone says.
+/// Classifies an error that matched no known code or phrase, mainly by its status.
 fn of_status(status: Option<u16>, code: &str) -> FailureKind {
     match status {
         Some(403) => FailureKind::Account,
-        // Nothing in a request decides these: its address, a proxy or the server does.
+        // These statuses depend on the address, a proxy or the server, and not on the request.
         Some(300..=399 | 404 | 405 | 407 | 410 | 421 | 426 | 501 | 505) => FailureKind::Astray,
         Some(408 | 409 | 425 | 429 | 500..=599) => FailureKind::Passing,
         Some(_) => FailureKind::Refused,
@@ -312,7 +313,7 @@ fn of_status(status: Option<u16>, code: &str) -> FailureKind {
     }
 }
 
-/// Whether one sentence names one of these and what is wrong with it.
+/// Whether a single sentence contains both one of the subjects in `whom` and one of the [`STATES`].
 fn says_wrong(words: &str, whom: &[&str]) -> bool {
     let has = |text: &str, parts: &[&str]| parts.iter().any(|part| text.contains(part));
     words
@@ -320,8 +321,10 @@ fn says_wrong(words: &str, whom: &[&str]) -> bool {
         .any(|sentence| has(sentence, whom) && has(sentence, &STATES))
 }
 
-/// The code and the words in the forms that they are compared in. A code of several words is words, and an address is
-/// none: it leads to the page about bills whatever has happened.
+/// Normalizes the code and message for matching.
+///
+/// A code with spaces is treated as part of the message. URLs are removed, because providers link to their billing page
+/// whatever the error.
 fn forms(said: &Said) -> (String, String) {
     let lower = said.kind.to_ascii_lowercase();
     let words = said.message.to_ascii_lowercase();
@@ -334,14 +337,14 @@ fn forms(said: &Said) -> (String, String) {
     (code, words)
 }
 
-/// Whether the words name a limit and a single request above it: `Limit 30000, Requested 40100`.
+/// Whether the message shows a single request above the limit, as in `Limit 30000, Requested 40100`.
 fn asks_above_limit(words: &str) -> bool {
     let asked = number_behind(words, "requested");
     let limit = number_behind(words, "limit");
     asked.is_some_and(|asked| limit.is_some_and(|limit| asked > limit))
 }
 
-/// The first number that follows this name at once.
+/// Returns the first number that directly follows `name`.
 fn number_behind(words: &str, name: &str) -> Option<u64> {
     words.match_indices(name).find_map(|(at, _)| {
         let rest = words[at + name.len()..].trim_start_matches([' ', ':', '=']);

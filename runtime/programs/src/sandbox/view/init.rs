@@ -1,5 +1,7 @@
-//! The two launcher processes of a view. A process cannot enter a PID namespace itself, so the outer one creates the namespaces
-//! and starts the inner one as their first process. When that one ends, the kernel kills all others in the view.
+//! The two launcher processes of a view.
+//!
+//! A process cannot enter a new PID namespace itself, so the outer process creates the namespaces and spawns the inner
+//! one as their first process. When the inner process exits, the kernel kills all others in the view.
 
 use std::ffi::OsString;
 use std::fs;
@@ -22,10 +24,11 @@ use crate::sandbox::launcher::{FLAG, prepare};
 use crate::sandbox::{KEEPS_SIGNALS, has_host_list, namespace};
 use crate::spawn::until_free;
 
-/// The second argument of the inner process. The plan and the paths of the machine's sockets follow.
+/// The second argument of the inner process. It is followed by the plan and the paths of the host's Unix sockets.
 pub(in crate::sandbox) const INNER: &str = "init";
 
-/// What the superuser keeps, so that tests behave as they do outside. Read-only mounts and the namespaces bound them.
+/// The capabilities that root retains, so that tests behave as they do outside. Read-only mounts and the namespaces
+/// limit their reach.
 const KEPT: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)
@@ -66,7 +69,8 @@ fn isolate(plan: &Plan) -> io::Result<()> {
         fs::write("/proc/self/setgroups", "deny")?;
         fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
         fs::write("/proc/self/gid_map", format!("{group} {group} 1"))?;
-        // The inner process needs them for its mounts, and an overlay acts with the rights of its creator.
+        // The inner process needs these capabilities for its mounts, and an overlay acts with the privileges of its
+        // creator.
         let sets = thread::capabilities(None)?;
         thread::set_capabilities(
             None,
@@ -79,7 +83,8 @@ fn isolate(plan: &Plan) -> io::Result<()> {
             thread::configure_capability_in_ambient_set(capability, true)?;
         }
     }
-    // Shared memory that no process has attached would not be counted. Older kernels let only the superuser limit it.
+    // Limit shared memory, which would not be counted while no process has it attached. Older kernels allow only root
+    // to set this.
     let pages = (u64::from(plan.may.memory_mib) << 20) / rustix::param::page_size() as u64;
     let _ = fs::write("/proc/sys/kernel/shmall", pages.to_string());
     if !plan.may.network.is_open() {
@@ -89,7 +94,7 @@ fn isolate(plan: &Plan) -> io::Result<()> {
     Ok(())
 }
 
-/// Builds the view, gives up its privileges and starts the program.
+/// Builds the view, drops privileges and spawns the program.
 pub(in crate::sandbox) fn inner(
     plan: &OsString,
     sockets: &OsString,
@@ -97,7 +102,7 @@ pub(in crate::sandbox) fn inner(
     channel: &UnixStream,
 ) -> io::Result<Child> {
     let plan: Plan = serde_json::from_slice(plan.as_encoded_bytes())?;
-    // An error with a number stands for the program's own failure to start.
+    // Strip the error number, because one would signal that the program itself failed to start.
     confine(&plan, &sockets.to_string_lossy()).map_err(|error| io::Error::other(error.to_string()))?;
     let listener = has_host_list(&plan.may)
         .then(|| TcpListener::bind(crate::proxy::ADDRESS))
@@ -129,14 +134,15 @@ fn confine(plan: &Plan, sockets: &str) -> io::Result<()> {
     process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     let landlock = restrict(&writable).map_err(io::Error::other)?;
     let mut families = vec![libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
-    // The machine's network includes its abstract sockets, which only Landlock's scopes can close.
+    // The host's network includes its abstract sockets, which only Landlock's scopes can block.
     if !plan.may.network.is_open() || landlock >= KEEPS_SIGNALS {
         families.push(libc::AF_UNIX);
     }
     Filter::of_view(&families)?.apply()
 }
 
-/// Closes what a read-only mount leaves writable: pipes, devices and, from Linux 7.1, sockets. Returns Landlock's version.
+/// Blocks writes that a read-only mount still allows: to pipes, devices and, from Linux 7.1, sockets. Returns the
+/// Landlock ABI.
 fn restrict(writable: &[&Path]) -> Result<ABI, RulesetError> {
     let access = AccessFs::from_write(ABI::V9);
     let rules = Ruleset::default()
@@ -151,9 +157,9 @@ fn restrict(writable: &[&Path]) -> Result<ABI, RulesetError> {
     Ok(rules.restrict_self()?.landlock.into())
 }
 
-/// Reaps processes until this child has ended, and returns its status as a shell does.
+/// Reaps processes until `child` exits, and returns its status as a shell would.
 pub(in crate::sandbox) fn wait_for(child: &Child) -> io::Result<ExitCode> {
-    // The parent waits for the end of the socket that is standard input.
+    // Close the socket on standard input, because the parent waits for its end.
     rustix::stdio::dup2_stdin(io::pipe()?.0)?;
     loop {
         let ended = rustix::io::retry_on_intr(|| process::wait(WaitOptions::empty()))?;

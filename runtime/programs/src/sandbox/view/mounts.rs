@@ -1,7 +1,7 @@
-//! Builds the file system of a view, in a new mount namespace.
+//! Builds the file system of a view in a new mount namespace.
 //!
-//! Earlier commands have written in some of its directories. So the sources are opened first, and mount points are created only
-//! after the machine's root is gone, where no link can lead outside.
+//! Earlier commands may have planted symlinks in its directories. So the sources are opened first, and mount points are
+//! created only after the host's root is unmounted, when no symlink can lead outside.
 
 use std::ffi::{CString, OsString};
 use std::fs::{self, File};
@@ -29,7 +29,8 @@ const DEVICE_LINKS: [(&str, &str); 5] = [
     ("/dev/stdout", "fd/1"),
 ];
 
-/// Replaces this process's file system with the view, and hides these sockets in it. Returns its writable directories.
+/// Replaces this process's file system with the view and hides `sockets` in it. Returns the view's writable
+/// directories.
 pub(super) fn enter<'a>(plan: &'a Plan, sockets: &[&Path]) -> io::Result<Vec<&'a Path>> {
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     let project = project(&plan.view).map_err(|error| failed("an overlay of the input".as_ref(), &error))?;
@@ -66,10 +67,10 @@ pub(super) fn enter<'a>(plan: &'a Plan, sockets: &[&Path]) -> io::Result<Vec<&'a
         .iter()
         .map(|(link, target)| (link.as_path(), target.as_path()));
     for (link, target) in links.chain(DEVICE_LINKS.map(|(link, target)| (link.as_ref(), target.as_ref()))) {
-        // It may be left from an earlier command.
+        // The link may remain from an earlier command.
         let _ = fs::create_dir_all(link.parent().unwrap_or(link)).and_then(|()| symlink(target, link));
     }
-    // A read-only mount does not prevent connections.
+    // A read-only mount does not prevent connecting to a socket.
     for socket in sockets
         .iter()
         .filter(|path| fs::metadata(path).is_ok_and(|about| about.file_type().is_socket()))
@@ -81,7 +82,7 @@ pub(super) fn enter<'a>(plan: &'a Plan, sockets: &[&Path]) -> io::Result<Vec<&'a
         .filter(|(path, _)| !writable.contains(&path.as_path()))
     {
         match mount_remount(&path, flags | MountFlags::BIND | MountFlags::RDONLY, "") {
-            // The program cannot reach such a mount either.
+            // These errors mean that the program cannot reach the mount either.
             Ok(()) | Err(Errno::NOENT | Errno::INVAL | Errno::ACCESS) => {}
             Err(error) => return Err(failed(&path, &error.into())),
         }
@@ -89,7 +90,7 @@ pub(super) fn enter<'a>(plan: &'a Plan, sockets: &[&Path]) -> io::Result<Vec<&'a
     Ok(writable)
 }
 
-/// Returns a directory with the project as programs see it.
+/// Returns a directory that contains the project as programs see it, mounting an overlay if needed.
 fn project(view: &View) -> io::Result<PathBuf> {
     let Some(mask) = &view.mask else {
         return Ok(view.files.clone());
@@ -105,10 +106,10 @@ fn project(view: &View) -> io::Result<PathBuf> {
         }
     }
     let work = view.state.join("work");
-    // `volatile` spares a sync of the whole disk at the end, and leaves a mark that prevents the next mount.
+    // `volatile` avoids syncing the whole disk on unmount, but leaves a marker that would prevent the next mount.
     let _ = fs::remove_dir_all(work.join("work"));
     fs::create_dir_all(&work)?;
-    // Descriptors need no escaping among the options.
+    // Descriptor paths need no escaping in the mount options.
     let layers = [
         File::open(mask)?,
         File::open(&view.path)?,
@@ -158,7 +159,7 @@ fn attach(path: &Path, source: Option<OwnedFd>) -> io::Result<()> {
     )?)
 }
 
-/// Returns all mount points, with the restrictions that a remount has to keep.
+/// Returns all mount points, with the flags that a remount must preserve.
 fn mounted() -> io::Result<Vec<(PathBuf, MountFlags)>> {
     let table = fs::read("/proc/self/mountinfo")?;
     let mounts = table.split(|byte| *byte == b'\n').filter_map(|line| {

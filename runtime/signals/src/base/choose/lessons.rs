@@ -1,7 +1,8 @@
 //! Selects the lessons of a run.
 //!
-//! Matches rank by relevance, adjusted by their recent success. A few slots go to conventions, which help the tasks of a kind
-//! without resembling them. A lesson in doubt is withheld from some runs, which measures its effect (see [`Contrast`]).
+//! Matches are ranked by relevance, adjusted by their recent success. A few slots go to conventions, which help the
+//! tasks of a kind without resembling them. A doubtful lesson is withheld from some runs to measure its effect (see
+//! [`Contrast`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,62 +29,64 @@ use crate::facts::replica::notes;
 
 mod standing;
 
-/// The power of the success rate by which relevance is multiplied. Larger values let luck outrank closer matches.
+/// The exponent of the success rate that multiplies relevance. Larger values let luck outrank closer matches.
 const EVIDENCE_POWER: f64 = 0.2;
 
-/// The relevance from which a task counts fully for the lesson that came first.
+/// The relevance at which the first match gets full credit for a task's outcome.
 const FULL_CREDIT_RELEVANCE: f64 = 0.4;
 
-/// The weight of the prior of a success rate. All tasks with one right answer share a lesson, so its failures say less.
+/// The prior's weight in a success rate, in runs. An answer has a stronger prior: all tasks with that answer share one
+/// lesson, so its failures are less informative.
 const PRIOR_RUNS: f64 = 2.0;
 const ANSWER_PRIOR_RUNS: f64 = 8.0;
 
-/// The relevance of a lesson that this very task has taught.
+/// The relevance of a lesson that was learned from this same task.
 const SAME_TASK_RELEVANCE: f64 = 1.0;
 
-/// A smaller share of an outcome is not recorded.
+/// Minimum credit for an outcome. Smaller shares are not recorded.
 const CREDIT_MIN: f64 = 0.1;
 
 /// A match is shown to at least this share of its tasks until it is quarantined.
 const MATCH_SHARE_MIN: f64 = 0.25;
 
-/// The same for one that concerns much of its kind and sometimes succeeds. Proving its harm would cost many tasks.
+/// The minimum share for a match that concerns much of its kind and sometimes succeeds. It is lower because proving the
+/// harm of such a lesson would cost many tasks.
 const GENERAL_SHARE_MIN: f64 = 0.03;
 
-/// The highest odds of withholding a lesson that fails more often than its kind. A proven gain outweighs them.
+/// Maximum odds of withholding a lesson that fails more often than its kind. A proven gain outweighs them.
 const SUSPICION_MAX: f64 = 32.0;
 
-/// A match with this many runs is withheld more often until it has as many without it, or its effect is clear. A wrong
-/// answer needs no comparison: it fails.
+/// A match with this many runs is withheld more often, until as many runs went without it or its effect is clear.
+/// Answers are exempt: a wrong one fails, so it needs no comparison.
 const BUSY_RUNS: f64 = 12.0;
 
-/// Slots that conventions can take from matches.
+/// Number of slots that conventions can take from matches.
 const CONVENTION_SLOTS: u32 = 3;
 
-/// The propensity from which a shortlisted lesson is retried even if few tasks fail.
+/// The propensity above which a shortlisted lesson is retried even if few tasks fail.
 const PROMISING_FROM: f64 = 0.7;
 
-/// The probability of a gain from which a convention keeps a slot.
+/// Minimum probability of a gain for a convention to keep its slot.
 const LIKELY_FROM: f64 = 0.85;
 
-/// The same for one that has had this many runs, since a small gain takes long to prove.
+/// The lower threshold for a convention with `ESTABLISHED_RUNS` runs, since a small gain takes long to prove.
 const ESTABLISHED_FROM: f64 = 0.7;
 const ESTABLISHED_RUNS: u32 = 100;
 
-/// A convention is shown to at most this share of runs until each group of its comparison has this many.
+/// A convention is shown to at most this share of runs until both groups of its comparison have `TRIAL_RUNS` runs.
 const TRIAL_SHARE_MAX: f64 = 0.75;
 const TRIAL_RUNS: f64 = 4.0;
 
-/// In a named kind with no more lessons than this, each of them may be a convention.
+/// Maximum number of lessons in a small kind, in which each is tried as a convention. The default kind is never small.
 const SMALL_KIND_MAX: usize = 16;
 
-/// Most examples in one prompt.
+/// Maximum number of examples in a prompt.
 const EXAMPLES_MAX: usize = 2;
 
-/// Most examples and objections in one prompt, besides the standing notes.
+/// Maximum number of examples and objections in a prompt, not counting standing notes.
 const QUOTATIONS_MAX: usize = 3;
 
-/// Below this share of failed runs, a kind is not shown the answers that were accepted at once.
+/// If a kind's failure rate is below this, its tasks are not shown answers that were accepted on the first attempt.
 const RARELY_REJECTED_BELOW: f64 = 0.05;
 
 /// Selects the lessons of one run.
@@ -95,13 +98,14 @@ pub(super) struct LessonSelector<'a> {
     pub(super) banned: &'a BTreeSet<SignalId>,
     pub(super) choice: &'a mut Choice,
     pub(super) room: Room,
-    /// Whether each writer that was met so far is discredited.
+    /// Caches whether each writer, a (node, source) pair, is discredited.
     pub(super) writers: BTreeMap<(u64, &'a str), bool>,
-    /// The lessons of those of the task's kinds that are small.
+    /// The lessons of the small kinds among the task's kind and its ancestors.
     pub(super) few: Vec<SignalId>,
-    /// The standing notes that were weighed, each with the pattern of its mistake if that is a tool's error.
+    /// The standing notes considered so far, each with its error pattern if it is about a tool error.
     pub(super) notes: Vec<(SignalId, Option<u32>)>,
-    /// How many more objections may be taken. Standing notes are taken before it is set, and do not count.
+    /// The number of objections that may still be selected. Standing notes are selected before it is set, and do not
+    /// count.
     pub(super) objections_left: Option<usize>,
     /// See [`super::is_row`].
     pub(super) is_row: bool,
@@ -110,11 +114,11 @@ pub(super) struct LessonSelector<'a> {
 /// A lesson that may be selected.
 #[derive(Clone, Copy)]
 struct Candidate {
-    /// Its position in the choice.
+    /// The lesson's index in the choice.
     place: usize,
     role: Role,
     score: f64,
-    /// The probability that it is shown if it is selected.
+    /// The probability of showing the lesson once it is selected.
     propensity: f64,
     priority: Priority,
 }
@@ -126,7 +130,7 @@ enum KindSize {
     Large,
 }
 
-/// The order in which candidates get room.
+/// The order in which candidates get prompt capacity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
     Pinned,
@@ -170,7 +174,7 @@ impl<'a> LessonSelector<'a> {
         let mut conventions = self.conventions(&large, &matches);
         self.rank(&mut conventions);
         conventions.sort_by_key(|one| one.priority);
-        // A kind may need more conventions at once than have slots of their own.
+        // A kind may need more conventions at once than there are reserved slots.
         let tries_all = self.chance(b"all") < self.failure_rate(ScopeId::of(self.query.scope));
         let wanted = (0..)
             .zip(&conventions)
@@ -191,8 +195,8 @@ impl<'a> LessonSelector<'a> {
         }
     }
 
-    /// Keeps the best few examples, since a less similar one misleads. Drops the objections that they quote, and leaves the
-    /// remaining places to the others.
+    /// Keeps only the best few examples, since a less similar one misleads. Drops the objections that they quote, and
+    /// leaves the rest of the quotation limit to other objections.
     fn limit_examples(&mut self, matches: &mut Vec<Candidate>) {
         let signals = &self.choice.signals;
         let unpinned_text = |one: &Candidate| {
@@ -223,15 +227,16 @@ impl<'a> LessonSelector<'a> {
         (runs.n - runs.y) / (runs.n + 2.0)
     }
 
-    /// Returns the odds of withholding a lesson with these runs. They rise steeply if it fails more often than its kind does.
-    /// They vanish if it never succeeds: then either the comparison is clear at once, or something else has broken.
+    /// Returns the odds of withholding a lesson with this evidence. They rise steeply if it fails more often than its
+    /// kind. They are zero if it never succeeds: then either the comparison is clear at once, or something else has
+    /// broken.
     fn suspicion(&self, runs: Evidence) -> f64 {
         let own = (runs.n - runs.y) / (runs.n + 1.0);
         let usual = self.failure_rate(ScopeId::of(self.query.scope)).max(0.02);
         (8.0 * own * (own / usual).powi(2)).min(SUSPICION_MAX) * runs.mean().unwrap_or(0.0)
     }
 
-    /// Adds a lesson to the considered ones. Returns it as a candidate if it may be shown.
+    /// Records a lesson as considered. Returns it as a candidate if it may be shown.
     fn consider(&mut self, lesson: &'a Arc<Signal>, relevance: f64, role: Role) -> Option<Candidate> {
         let by = self.reading.by;
         let status = lifecycle::state(&self.held.replica, by.view, lesson.id, by.now, by.params);
@@ -268,7 +273,8 @@ impl<'a> LessonSelector<'a> {
         })
     }
 
-    /// One sample decides for all lessons of a run, so a writer gains no reach by writing more of them.
+    /// Returns whether this run is in the share that the lesson's writer may reach. One sample decides for all lessons
+    /// of a run, so a writer gains no reach by writing more of them.
     fn is_within_reach(&mut self, lesson: &'a Signal) -> bool {
         let writer = self.writers.entry((lesson.author.node, &lesson.source));
         let reach = if *writer.or_insert_with(|| writers::is_discredited(&self.reading, lesson)) {
@@ -322,7 +328,7 @@ impl<'a> LessonSelector<'a> {
             candidate.propensity = candidate.propensity.min(1.0 - withheld).max(least);
         }
         if is_answer(lesson) && relevance >= SAME_TASK_RELEVANCE {
-            // Its evidence is mostly about its other tasks.
+            // The answer's evidence mostly comes from other tasks, so it does not apply to this one.
             success = 1.0;
         }
         let factor = success.powf(EVIDENCE_POWER);
@@ -331,11 +337,11 @@ impl<'a> LessonSelector<'a> {
         Some(candidate)
     }
 
-    /// Notes the lessons of the task's kind and of the kinds above it, where they are few. Returns the other kinds.
+    /// Collects the lessons of the small kinds among the task's kind and its ancestors. Returns the large kinds.
     fn sort_kinds(&mut self) -> Vec<ScopePath> {
         let mut large = Vec::new();
         for scope in self.query.scope.lineage() {
-            // Always the same lessons, which stay in the processor's cache.
+            // A fixed start reads the same lessons every time, so they stay in the CPU cache.
             let sample = self.sample(&scope, SignalId::from_bytes([0; 16]));
             if sample.len() <= SMALL_KIND_MAX && scope.as_str() != DEFAULT_KIND {
                 self.few.extend(sample);
@@ -346,7 +352,7 @@ impl<'a> LessonSelector<'a> {
         large
     }
 
-    /// Returns the conventions of the small kinds and of these large ones.
+    /// Returns the candidate conventions of the small kinds and of the kinds in `large`.
     fn conventions(&mut self, large: &[ScopePath], matches: &[Candidate]) -> Vec<Candidate> {
         let few = std::mem::take(&mut self.few).into_iter();
         let mut conventions: Vec<Candidate> = few
@@ -358,14 +364,14 @@ impl<'a> LessonSelector<'a> {
         conventions
     }
 
-    /// Returns the usable lessons of a scope by ID from `start`, at most one more than a small kind has.
+    /// Returns up to `SMALL_KIND_MAX + 1` usable lessons of a scope, in ID order from `start`.
     fn sample(&self, scope: &ScopePath, start: SignalId) -> Vec<SignalId> {
         let lessons = self.held.lessons_from(scope, start, self.query);
         lessons.take(SMALL_KIND_MAX + 1).collect()
     }
 
-    /// Returns the likely conventions of a large kind. The more of its tasks fail, the more often it adds one more lesson from
-    /// the shortlist and one from the sample.
+    /// Returns the likely conventions of a large kind. With a probability that rises with the kind's failure rate, adds
+    /// an unproven lesson from the shortlist and a sampled one.
     fn search_conventions(&mut self, path: &ScopePath, matches: &[Candidate]) -> Vec<Candidate> {
         let replica = &self.held.replica;
         let view = self.reading.by.view;
@@ -397,7 +403,7 @@ impl<'a> LessonSelector<'a> {
             (one.propensity > PROMISING_FROM && !matches.is_empty()) || self.chance(b"retry") < share
         }));
         if self.chance(b"sample") < share {
-            // Other lessons gather runs as matches, so a convention is among those with the fewest.
+            // Other lessons collect runs as matches, so a convention is among the lessons with the fewest runs.
             let sample = self.sample(path, SignalId::of_parts(&[self.lot.as_bytes()]));
             let may_be_tried = |lesson: &Arc<Signal>| !is_example(lesson) && !is_objection(lesson);
             let new = sample
@@ -413,7 +419,7 @@ impl<'a> LessonSelector<'a> {
         conventions
     }
 
-    /// Weighs a lesson as a convention. It may be one of `matches` that closer ones have left no room.
+    /// Scores a lesson as a convention. It may be one of `matches` that closer matches have crowded out.
     fn weigh_convention(&mut self, id: SignalId, size: KindSize, matches: &[Candidate]) -> Option<Candidate> {
         let params = &self.held.params;
         if matches!(size, KindSize::Large) && is_objection(self.held.replica.signal(id)?) {
@@ -475,7 +481,8 @@ impl<'a> LessonSelector<'a> {
         (!is_refuted).then_some(candidate)
     }
 
-    /// Sorts by score. Among equals an example comes last, and the newer lesson first, since it may correct the older.
+    /// Sorts by descending score. On a tie, examples come last, and a newer lesson comes first because it may correct
+    /// an older one.
     fn rank(&self, candidates: &mut [Candidate]) {
         let precedence = |one: &Candidate| {
             let lesson = &self.choice.signals[one.place];
@@ -488,7 +495,7 @@ impl<'a> LessonSelector<'a> {
         });
     }
 
-    /// Returns the matches in an order in which one writer takes more than half of the slots only if no other needs them.
+    /// Reorders the matches so that one writer gets more than half of the slots only if no other writer needs them.
     fn in_turn(&self, matches: &[Candidate]) -> Vec<Candidate> {
         let mut counts = BTreeMap::<_, u32>::new();
         let (first, rest): (Vec<Candidate>, Vec<Candidate>) = matches.iter().partition(|one| {
@@ -561,7 +568,7 @@ impl<'a> LessonSelector<'a> {
                 && !is_example(lesson)
         };
         let rank = if is_answer(&self.choice.signals[candidate.place]) {
-            // It can give only one answer.
+            // An agent can give only one answer.
             f64::from(!self.choice.lessons.iter().any(is_shown_answer))
         } else {
             best.map_or(1.0, |best| 0.5 * (candidate.score / best).powi(4))
@@ -597,8 +604,8 @@ impl<'a> LessonSelector<'a> {
     }
 }
 
-/// Returns whether a lesson quotes a check. A large kind does not try it as a convention: if it concerns many tasks it recurs, and
-/// becomes a standing note.
+/// Returns whether a lesson quotes a check's objection. A large kind does not try it as a convention: if it concerns
+/// many tasks, it recurs and becomes a standing note.
 pub(super) fn is_objection(lesson: &Signal) -> bool {
     lesson
         .body

@@ -1,6 +1,6 @@
-//! Search structures, one set per scope tree, so that a task pays only for the signals of its own tree.
+//! Search indexes, one per scope tree, so that a recall's cost depends only on the signals of its own tree.
 //!
-//! A tree's index is built from the replica on first use, and maintained from then on.
+//! A tree's index is built from the replica on first use, and updated incrementally from then on.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +18,13 @@ use crate::facts::fact::{Alias, Fact, Other, ScopeId};
 use crate::facts::replica::notes;
 use crate::facts::replica::{Earlier, Replica, Subject};
 
-/// The search structures of the trees that have been used.
+/// The indexes of the scope trees that have been used.
 #[derive(Default)]
 pub(super) struct Search {
     indexes: BTreeMap<ScopeId, Index>,
-    /// Indexed texts without an embedding; `None` until embeddings are asked for.
+    /// The indexed documents without an embedding, or `None` until they are first requested.
     unembedded: Option<BTreeSet<DocumentId>>,
-    /// The number of embeddings that were set.
+    /// The number of embeddings set so far.
     pub(super) embeddings: u64,
 }
 
@@ -55,13 +55,14 @@ impl Holdings {
         {
             insert(&mut index, &self.replica, signal);
         }
-        // Callers can name any number of scopes without signals.
+        // Do not store empty indexes: callers can name any number of scopes that have no signals.
         if !index.is_empty() {
             self.search.indexes.insert(tree, index);
         }
     }
 
-    /// Returns the signals that fit a task, in the version being read. The task's tree must be indexed.
+    /// Returns the signals that match a task, with their relevance, in the selected version of the replica. The task's
+    /// tree must be indexed.
     pub(in crate::base) fn candidates(&self, query: &Query<'_>, tenant: u128) -> Vec<(SignalId, f64)> {
         let tree = ScopeId::tree_of(query.scope);
         let (mut signals, vectors) = self.replica.history().added_to(tree);
@@ -72,7 +73,7 @@ impl Holdings {
         let Some(mut index) = self.search.indexes.get(&tree).map(Cow::Borrowed) else {
             return Vec::new();
         };
-        // Rarely, a claim that arrived later has replaced the one that this version has.
+        // Rarely, a later claim has replaced the one in the selected version.
         for signal in signals.iter().filter_map(|id| self.replica.signal(*id)) {
             if index.matches_differently(signal) {
                 index.to_mut().insert(signal, self.replica.other_tenants(signal));
@@ -89,7 +90,7 @@ impl Holdings {
         index.trained_candidates(query, &Hidden { signals, vectors }, &is_usable, &kept_words)
     }
 
-    /// Notes that a task has succeeded with a lesson, which trains the search.
+    /// Records relevance feedback for the keyword search: `task` succeeded with `lesson`.
     pub(in crate::base) fn train_search(
         &mut self,
         lesson: SignalId,
@@ -110,7 +111,8 @@ impl Holdings {
         self.note(tenant, note, now)
     }
 
-    /// Returns the lessons of a scope that a task could be shown whatever its words, by ID from `start` and around.
+    /// Returns the lessons of a scope that a task may be shown regardless of its text, in ID order from `start`,
+    /// wrapping around.
     pub(in crate::base) fn lessons_from<'a>(
         &'a self,
         scope: &'a ScopePath,
@@ -130,7 +132,7 @@ impl Holdings {
         })
     }
 
-    /// Returns a lesson if a task could be shown it whatever its words.
+    /// Returns a lesson if a task may be shown it regardless of the task's text.
     pub(in crate::base) fn usable_lesson(&self, id: SignalId, query: &Query<'_>) -> Option<&Arc<Signal>> {
         let lesson = self
             .replica
@@ -144,7 +146,8 @@ impl Holdings {
         (is_indexed && query.audience.tenants.iter().all(|tenant| self.has(*tenant, id))).then_some(lesson)
     }
 
-    /// Keeps running jobs from finding a lesson by the task in a note. Call it before the note enters the replica.
+    /// Prevents running jobs from finding a lesson through the task in `note`. Call this before the note enters the
+    /// replica.
     pub(in crate::base) fn hide_from_snapshots(&mut self, note: &Other, origin: Origin) {
         let lesson = note.about.and_then(|id| self.replica.signal(id));
         let Some((lesson, (_, task))) = lesson.zip(notes::task(note)) else {
@@ -160,10 +163,10 @@ impl Holdings {
         }
     }
 
-    /// Makes a signal searchable and returns its near duplicates; `None` if its text may not be shown to agents.
+    /// Indexes a signal and returns its near duplicates, or `None` if its text must not be shown to agents.
     ///
-    /// Such a signal came from a node that does not check its contributions. The fact is kept and passed on, because versions
-    /// differ in what they check, and replicas must not differ.
+    /// Such a signal came from a node that did not validate it. The fact is still stored and forwarded, because
+    /// releases differ in what they validate, and replicas must converge.
     pub(in crate::base) fn admit(&mut self, id: SignalId) -> Option<Vec<Alias>> {
         self.reindex(id);
         let Some(signal) = self.replica.signal(id).filter(|signal| !is_internal(signal)) else {
@@ -222,8 +225,8 @@ impl Holdings {
         }
     }
 
-    /// Returns at most `max` texts that have no embedding, by ID. They start after `after`, so that one that never gets an
-    /// embedding does not hold up the others.
+    /// Returns up to `max` documents that have no embedding, with their texts, in ID order. They start after `after`,
+    /// so that a document that never gets an embedding does not block the others.
     pub(in crate::base) fn without_vector(
         &mut self,
         max: usize,
@@ -298,7 +301,7 @@ fn kept_words_note(document: DocumentId) -> Other {
     }
 }
 
-/// Adds the counts in such a note to the sums at the same positions.
+/// Adds the counts in a relevance feedback note to `sums`, element by element.
 fn add_counts(mut sums: Vec<u32>, note: &Other) -> Vec<u32> {
     let counts = note.content.as_chunks().0;
     sums.resize(sums.len().max(counts.len()), 0);

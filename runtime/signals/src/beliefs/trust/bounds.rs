@@ -1,11 +1,12 @@
-//! Bounds: how many runs one origin's claim at a key may count for.
+//! Volume caps: the maximum number of runs that one origin's claim at a key counts for.
 //!
-//! No node can check from afar how many runs an origin has really made, but origins that serve one scope see about the
-//! same of it. So a claim counts for as many runs as more than a third of the origins can show themselves: fewer than a
-//! third that lie cannot raise that rank, and the volume of what they invent buys nothing. Rejected: the median, which
-//! cuts half of the honest, and a bound on an origin's runs in all, under which liars put all their runs on one signal.
+//! No node can verify how many runs a remote origin has made, but origins that serve one scope see similar volumes. So
+//! a claim is capped at the count that more than a third of the origins reach. Fewer than a third of dishonest origins
+//! cannot raise that quantile, so invented volume gains them nothing. The median is not used, because it would cap half
+//! of the honest origins. Nor is a cap on an origin's total, under which a dishonest origin would put all its runs on
+//! one signal.
 //!
-//! Of other tenants the sum is bounded, too, so that it does not matter how many nodes a tenant claims to have.
+//! The total of each other tenant is capped too, so the number of nodes that a tenant claims does not matter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,38 +16,37 @@ use crate::beliefs::regime;
 use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::fixed;
 
-/// Least bound, in runs, Q16.16: what one origin alone can make others believe to have happened.
+/// Minimum cap per origin, in Q16.16 runs: the volume that one origin can claim without support from others.
 const RUNS_FLOOR: u32 = 4 << 16;
 
-/// The same for a whole tenant among others.
+/// Minimum cap on the total of another tenant, in Q16.16 runs.
 const TENANT_FLOOR: i64 = 8 << 16;
 
-/// Fewer origins than this in a scope are no crowd to compare with.
+/// Minimum number of origins or tenants for their volumes to be compared.
 const CROWD_MIN: usize = 4;
 
-/// What one origin holds at one key, as of now.
+/// One origin's decayed sums at one key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Held {
-    /// Who.
     pub(super) origin: Origin,
-    /// Runs, Q16.16.
+    /// The number of runs, in Q16.16.
     pub(super) n: u32,
-    /// Their outcomes, Q16.16.
+    /// The sum of outcomes, in Q16.16.
     pub(super) y: u32,
-    /// Their advantages, Q16.16.
+    /// The sum of advantages, in Q16.16.
     pub(super) adv: i64,
 }
 
 /// The group that an origin is compared with: the nodes of its tenant, identified by the tenant's number.
 pub(super) type Crowd = u128;
 
-/// The bounds of each crowd's origins by key, Q16.16; a key that is not there has none.
+/// The cap on each peer group's origins by key, in Q16.16. A missing key has no cap.
 pub(super) type Bounds = BTreeMap<CellKey, Vec<(Crowd, u32)>>;
 
-/// How many origins of each crowd have evidence in a scope.
+/// The number of origins with evidence, by scope and peer group.
 pub(super) type Active = BTreeMap<(ScopeId, Crowd), usize>;
 
-/// The bounds of origins among those of their own crowd.
+/// Computes the caps that result from comparing the origins within each peer group.
 pub(super) fn within(held: &BTreeMap<CellKey, Vec<Held>>, active: &Active) -> Bounds {
     let mut bounds = Bounds::new();
     for (key, cells) in held {
@@ -65,7 +65,7 @@ pub(super) fn within(held: &BTreeMap<CellKey, Vec<Held>>, active: &Active) -> Bo
     bounds
 }
 
-/// How many origins of each crowd have evidence in a scope.
+/// Counts the origins with evidence, by scope and peer group.
 pub(super) fn active(held: &BTreeMap<CellKey, Vec<Held>>) -> Active {
     let origins: BTreeSet<(ScopeId, Origin)> = held
         .iter()
@@ -80,7 +80,7 @@ pub(super) fn active(held: &BTreeMap<CellKey, Vec<Held>>) -> Active {
     counts
 }
 
-/// The bounds at keys of a scope that no origin has evidence for yet, for a reader of tenant `own`.
+/// Returns each scope's caps for keys that have no evidence yet, for a reader of the tenant `own`.
 pub(super) fn fresh(active: &Active, own: u128) -> BTreeMap<ScopeId, Vec<(Crowd, u32)>> {
     let mut fresh: BTreeMap<ScopeId, Vec<(Crowd, u32)>> = BTreeMap::new();
     for ((scope, crowd), size) in active {
@@ -91,7 +91,7 @@ pub(super) fn fresh(active: &Active, own: u128) -> BTreeMap<ScopeId, Vec<(Crowd,
     fresh
 }
 
-/// The number that more than a third of a crowd reach; `None` where there is no crowd.
+/// Returns the run count that more than a third of a peer group reach, or `None` if the group is too small.
 fn ranked(mut runs: Vec<u32>, crowd: usize) -> Option<u32> {
     if crowd < CROWD_MIN {
         return None;
@@ -101,9 +101,9 @@ fn ranked(mut runs: Vec<u32>, crowd: usize) -> Option<u32> {
     Some(runs.get(rank).copied().unwrap_or(0))
 }
 
-/// Tightens the bounds of other tenants' origins for a reader of tenant `own`, so that the sum of each such tenant is
-/// at most what more than a third of the tenants can show or, where there are few, half of what the reader's own tenant
-/// knows itself. `weight` says how far an origin is believed.
+/// Tightens the caps on other tenants' origins for a reader of the tenant `own`. Each such tenant's total is limited to
+/// the largest of: the total that more than a third of the tenants reach, half of the total of `own`, and
+/// `TENANT_FLOOR`. `weight` gives the trust in an origin.
 pub(super) fn across(
     bounds: &mut Bounds,
     held: &BTreeMap<CellKey, Vec<Held>>,
@@ -129,7 +129,7 @@ pub(super) fn across(
             })
             .collect();
         let of_own = tenants.iter().position(|tenant| tenant[0].origin.tenant == own);
-        // Two runs of ours for one of theirs: a single tenant is never more than a third of what is believed.
+        // One foreign run per two of our own: against our evidence, a single tenant has at most a third of the weight.
         let half = of_own.map_or(0, |place| sums[place] / 2);
         let most = shown(sums.clone()).max(half).max(TENANT_FLOOR);
         for (tenant, sum) in tenants.iter().zip(sums) {
@@ -145,7 +145,7 @@ pub(super) fn across(
     }
 }
 
-/// What more than a third of the tenants can show; nothing where they are too few to compare.
+/// Returns the total that more than a third of the tenants reach, or 0 if they are too few to compare.
 fn shown(mut sums: Vec<i64>) -> i64 {
     if sums.len() < CROWD_MIN {
         return 0;
@@ -154,13 +154,13 @@ fn shown(mut sums: Vec<i64>) -> i64 {
     sums[regime::quorum(sums.len()) - 1]
 }
 
-/// The bound of a crowd's origins at a key.
+/// Returns the cap on a peer group's origins at a key.
 pub(super) fn bound_in(of_key: &[(Crowd, u32)], crowd: Crowd) -> u32 {
     let place = of_key.iter().find(|(of, _)| *of == crowd);
     place.map_or(u32::MAX, |(_, bound)| *bound)
 }
 
-/// The level at which numbers are cut off so that their sum is at most `most`.
+/// Returns the level at which to clip the counts so that their sum is at most `most` (water-filling).
 fn level(mut runs: Vec<u32>, most: i64) -> u32 {
     runs.sort_unstable();
     let mut left = most;

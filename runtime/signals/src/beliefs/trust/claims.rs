@@ -1,4 +1,4 @@
-//! Claims: what the origins of one tenant say they have seen, laid out for comparison.
+//! The evidence that one tenant's origins claim, arranged by key for comparison.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +11,12 @@ use crate::facts::fixed;
 use crate::facts::replica::Replica;
 use crate::params::Params;
 
-/// What one origin claims to have seen at one key.
+/// The evidence that one origin claims at one key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Claim {
-    /// The origin's place in [`Claims::origins`].
+    /// The origin's index in [`Claims::origins`].
     pub origin: usize,
-    /// Runs.
+    /// Number of runs.
     pub n: f64,
     /// Sum of outcomes.
     pub y: f64,
@@ -24,7 +24,7 @@ pub struct Claim {
     pub adv: f64,
 }
 
-/// The claims of the origins of one pool, key by key.
+/// The claims of one pool of origins, grouped by key.
 #[derive(Debug, Clone, Default)]
 pub struct Claims {
     origins: Vec<Origin>,
@@ -36,14 +36,14 @@ pub struct Claims {
 /// The claims at one key.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyClaims<'a> {
-    /// Most runs that one origin's claim counts for here.
+    /// Maximum number of runs that one origin's claim counts for at this key.
     pub bound: f64,
     /// The claims, by origin.
     pub claims: &'a [Claim],
 }
 
 impl Claims {
-    /// No claims yet of these origins, which are sorted; `own` is believed whatever it says.
+    /// Creates an empty table for `origins`, which must be sorted. `own` is always trusted.
     pub fn new(origins: Vec<Origin>, own: Origin) -> Self {
         let own = origins.binary_search(&own).ok();
         Self {
@@ -53,23 +53,23 @@ impl Claims {
         }
     }
 
-    /// The origins, sorted.
+    /// Returns the origins, sorted.
     pub fn origins(&self) -> &[Origin] {
         &self.origins
     }
 
-    /// The place of the origin that is believed whatever it says.
+    /// Returns the index of the reader's own origin, which is always trusted.
     pub fn own(&self) -> Option<usize> {
         self.own
     }
 
-    /// Adds the claims at one more key, where no claim counts for more runs than `bound`.
+    /// Adds the claims at one more key. No claim counts for more than `bound` runs.
     pub fn push(&mut self, bound: f64, claims: impl IntoIterator<Item = Claim>) {
         self.rows.extend(claims);
         self.ends.push((bound, self.rows.len()));
     }
 
-    /// The claims of each key.
+    /// Returns the claims at each key.
     pub fn keys(&self) -> impl Iterator<Item = KeyClaims<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().map(|(_, end)| *end));
         starts.zip(&self.ends).map(|(start, (bound, end))| KeyClaims {
@@ -79,8 +79,8 @@ impl Claims {
     }
 }
 
-/// The evidence of the current regime at every key, each by origin. It is asked of everybody which regime that is:
-/// trust cannot be asked, for it rests on the answer.
+/// Returns each origin's evidence of the current regime at every key, sorted by origin. All origins' votes count for
+/// the regime here, because trust depends on the result.
 pub(super) fn held(
     replica: &Replica,
     tenant: u128,
@@ -117,8 +117,8 @@ pub(super) fn held(
     by_key
 }
 
-/// The same without what is counted at a scope below, too: a run is credited to its scope and to those above, where
-/// origins with another mixture of work rightly differ.
+/// Subtracts the evidence of child scopes from their parents. A run is also credited to its scope's ancestors, in which
+/// origins with different mixes of work legitimately differ.
 fn direct(replica: &Replica, held: &BTreeMap<CellKey, Vec<Held>>) -> BTreeMap<CellKey, Vec<Held>> {
     let mut direct = held.clone();
     let scopes: BTreeSet<ScopeId> = held.keys().map(|key| key.scope).collect();
@@ -149,7 +149,7 @@ fn direct(replica: &Replica, held: &BTreeMap<CellKey, Vec<Held>>) -> BTreeMap<Ce
     direct
 }
 
-/// The claims of each tenant's origins, for comparison among themselves.
+/// Groups the claims by tenant, so that each tenant's origins are compared with each other.
 pub(super) fn pools(
     replica: &Replica,
     held: &BTreeMap<CellKey, Vec<Held>>,
@@ -164,7 +164,7 @@ pub(super) fn pools(
         .collect();
     for (key, cells) in direct(replica, held) {
         let bounds = bounds.get(&key).map_or(&[][..], Vec::as_slice);
-        // Cells are sorted by origin, so those of one tenant lie together.
+        // Cells are sorted by origin, so each tenant's cells are contiguous.
         for tenant in cells.chunk_by(|a, b| a.origin.tenant == b.origin.tenant) {
             let number = tenant[0].origin.tenant;
             let Some(pool) = pools.get_mut(&number) else {

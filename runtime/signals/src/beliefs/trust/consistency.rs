@@ -1,45 +1,47 @@
-//! The consistency test: a reweighted comparison of each origin with the pool of the others.
+//! The consistency test: an iteratively reweighted comparison of each origin with the pool of the others.
 //!
-//! Liars that agree with each other pull the pool towards them. So all passes but the last compare with the two thirds
-//! of the origins that agree best (least trimmed squares, Rousseeuw 1984): as long as fewer than a third lie, that core
-//! gets purer with every pass. The last pass compares everybody with the core.
+//! Colluding origins pull the pool toward themselves. So each pass but the last keeps only a core of the two thirds of
+//! origins that agree best (least trimmed squares, Rousseeuw 1984). As long as fewer than a third are dishonest, the
+//! core gets purer with every pass. The last pass compares every origin with the core.
 //!
-//! That holds only where the first pool is mostly honest at each key. Liars that agree on a thousand keys which the others have
-//! tried once or twice are the majority at each of them, look more consistent than any honest origin, and stay in the core. So the
-//! first pool is made without those that contradict the reader's own runs, which no liar has a share in.
+//! This works only if the initial pool is mostly honest at each key. Colluders that agree on a thousand keys which the
+//! others have tried once or twice are the majority at each of them, look more consistent than any honest origin, and
+//! stay in the core. So the initial pool excludes origins that contradict the reader's own runs, which they cannot
+//! influence.
 
 use super::claims::{Claim, Claims};
 use crate::params::Params;
 
-/// Least runs of an origin at a key for the key to count in its test: one, which has begun to fade.
+/// Minimum runs of an origin at a key for the key to count in its test: one partly decayed run.
 const RUNS_MIN: f64 = 0.5;
 
-/// Least runs of the others at a key for the key to count: two of those.
+/// Minimum runs of the other origins at a key for the key to count: two partly decayed runs.
 const OTHERS_MIN: f64 = 1.5;
 
-/// By how many standard deviations an origin may disagree with the reader's own runs and be part of the first pool. It is low
-/// because that decides nothing yet: an honest origin that is left out by chance is back with the next pass.
+/// Maximum z-score against the reader's own runs for an origin to be in the initial pool. It is low because exclusion
+/// is not final: an honest origin that is excluded by chance returns in the next pass.
 const FIRST_POOL_Z: f64 = 1.0;
 
-/// By how much what an origin took for granted without the signal may differ from what the others did, without being
-/// held against it: the yield of a scope rises while it is learned, and who came early saw less of it.
+/// The tolerated difference between the baselines of an origin and of the others. A scope's baseline rises during
+/// learning, so an origin that worked there early saw a lower one.
 const BASELINE_SLACK: f64 = 0.25;
 
-/// Least keys of an origin, and least such origins, for the usual disagreement to be told.
+/// Minimum number of keys for an origin to count toward the dispersion estimate, which needs `USUAL_ORIGINS_MIN` such
+/// origins.
 const USUAL_KEYS_MIN: f64 = 8.0;
 const USUAL_ORIGINS_MIN: usize = 4;
 
-/// What the test says of one origin.
+/// The result of the test for one origin.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Verdict {
-    /// By how many standard deviations its disagreement exceeds what chance gives.
+    /// The origin's disagreement in excess of chance, in standard deviations.
     pub z: f64,
-    /// How far it is believed, 0 to 1.
+    /// The trust in the origin, from 0 to 1.
     pub weight: f64,
 }
 
-/// Judges every origin of a pool by iteratively reweighted comparison: Pearson's chi-square of its claims against the
-/// pool of the others, in units of the usual disagreement.
+/// Tests every origin of a pool by iteratively reweighted comparison: Pearson's chi-square of its claims against the
+/// pool of the others, divided by the dispersion.
 pub fn judge(claims: &Claims, params: &Params) -> Vec<Verdict> {
     let mut weights = first_pool(claims);
     for _ in 1..params.trust_passes {
@@ -58,7 +60,8 @@ pub fn judge(claims: &Claims, params: &Params) -> Vec<Verdict> {
     deviations.into_iter().enumerate().map(verdict).collect()
 }
 
-/// Nothing for the origins that contradict the reader's own runs, a third of all at most, and one for the rest.
+/// Returns the initial weights: 0 for origins that contradict the reader's own runs, up to a third of all origins, and
+/// 1 for the rest.
 fn first_pool(claims: &Claims) -> Vec<f64> {
     let count = claims.origins().len();
     let Some(own) = claims.own() else {
@@ -73,7 +76,7 @@ fn first_pool(claims: &Claims) -> Vec<f64> {
     closest.into_iter().zip(from_own).map(weight).collect()
 }
 
-/// One for the two thirds that agree best and for the own origin, nothing for the rest.
+/// Returns a weight of 1 for the two thirds of origins that agree best and for the reader, and 0 for the rest.
 fn core(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
     let count = deviations.len();
     let mut places: Vec<usize> = (0..count).collect();
@@ -85,7 +88,7 @@ fn core(deviations: &[f64], own: Option<usize>) -> Vec<f64> {
     weights
 }
 
-/// The sum of squares of one origin, over its keys.
+/// One origin's chi-square statistic, summed over its keys.
 #[derive(Debug, Clone, Copy, Default)]
 struct Square {
     sum: f64,
@@ -93,7 +96,7 @@ struct Square {
     variance: f64,
 }
 
-/// The pool at one key.
+/// The pooled evidence at one key.
 #[derive(Debug, Clone, Copy, Default)]
 struct Pool {
     n: f64,
@@ -109,7 +112,7 @@ impl Pool {
     }
 }
 
-/// By how many standard deviations each origin's disagreement exceeds the usual, at the keys where the others of the pool have at
+/// Returns the z-score of each origin's disagreement with the rest of the pool, over the keys at which the rest has at
 /// least `others_min` runs.
 fn deviations(claims: &Claims, weights: &[f64], others_min: f64) -> Vec<f64> {
     let mut squares = vec![Square::default(); weights.len()];
@@ -140,23 +143,24 @@ fn deviations(claims: &Claims, weights: &[f64], others_min: f64) -> Vec<f64> {
 
 impl Square {
     fn add(&mut self, claim: &Claim, others: &Pool) {
-        // Half a success and half a failure more (Jeffreys 1946), so that a pool without failures is not certain.
+        // Add half a success and half a failure (Jeffreys 1946), so that a pool without failures is not treated as
+        // certain.
         let p = ((others.y + 0.5) / (others.n + 1.0)).clamp(0.001, 0.999);
         let spread = p * (1.0 - p) * claim.n;
         self.sum += (claim.y - claim.n * p).powi(2) / (spread * (1.0 + claim.n / others.n));
         self.keys += 1.0;
-        // The variance of a squared standardised binomial: 2, and more where successes or failures are rare.
+        // The variance of a squared standardized binomial: 2, or more if successes or failures are rare.
         self.variance += 2.0 + (1.0 / spread - 6.0 / claim.n).max(0.0);
-        // Outcome minus advantage is what an origin expected without the signal. An origin that reports the outcomes of all
-        // others and other advantages gives itself away by it.
+        // Outcome minus advantage is the baseline that an origin assumed. This exposes an origin that reports plausible
+        // outcomes with false advantages.
         let expected = (claim.y - claim.adv) / claim.n - (others.y - others.adv) / others.n;
         let excess = (expected.abs() - BASELINE_SLACK).max(0.0);
         self.sum += excess * excess * claim.n * claim.n / spread;
     }
 }
 
-/// The usual disagreement in units of chance, at least one: where the work of all origins differs, all disagree more,
-/// and only who does so beyond the others stands out.
+/// Returns the overdispersion factor: the median chi-square per key, and at least 1. If the work of all origins
+/// differs, they all disagree more, and only disagreement beyond that level is suspicious.
 fn usual(squares: &[Square]) -> f64 {
     let mut ratios: Vec<f64> = squares
         .iter()

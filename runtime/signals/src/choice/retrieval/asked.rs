@@ -1,4 +1,4 @@
-//! A task as the search sees it.
+//! Search queries, and the filters that a signal must pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,38 +8,38 @@ use anthill_contracts::knowledge::signal::{Signal, SignalBody};
 use super::{Entry, Vector, is_within};
 use crate::facts::visibility::Audience;
 
-/// Most bytes of a task's text that are looked at.
+/// Maximum number of bytes of a task's text that are searched.
 pub const QUERY_BYTES_MAX: usize = 4096;
 
-/// White space that ends the tags before an external agent's task.
+/// The whitespace sequence that separates an external agent's tags from its task.
 pub const TAGS_END: &str = "\u{2028}\t";
 
-/// What is asked: a task, and who asks.
+/// A search query: a task, and the audience that it runs for.
 #[derive(Debug, Clone, Copy)]
 pub struct Query<'a> {
-    /// The kind of task; signals of its ancestors fit, too.
+    /// The kind of task. Signals of its ancestors also apply.
     pub scope: &'a ScopePath,
-    /// What the task is about; its first [`QUERY_BYTES_MAX`] bytes count. Without words everything fits that the gate
-    /// lets through.
+    /// The task's text, of which the first [`QUERY_BYTES_MAX`] bytes count. A blank text matches every signal that
+    /// passes the filters.
     pub text: &'a str,
-    /// Its embedding, where there is one.
+    /// The embedding of the text, if any.
     pub vector: Option<&'a Vector>,
-    /// Values of the task that triggers may require.
+    /// The task's attributes, which triggers may require.
     pub state: &'a BTreeMap<String, String>,
     /// The node that the task runs on, and the tenant that it belongs to.
     pub audience: Audience<'a>,
-    /// Schemas of the actions that can be followed.
+    /// The schemas of the actions that the agent can follow.
     pub schemas: &'a [String],
-    /// Whether words can be followed.
+    /// Whether the agent can follow text lessons.
     pub reads_text: bool,
 }
 
 /// Parts of the index that a query must not see, because they are newer than its snapshot.
 #[derive(Debug, Clone, Default)]
 pub struct Hidden {
-    /// Signals, and the hashes of documents.
+    /// The IDs of hidden signals, and the hashes of hidden documents.
     pub signals: BTreeSet<SignalId>,
-    /// Signals whose embedding is ignored.
+    /// The hashes of the documents whose embeddings are ignored.
     pub vectors: BTreeSet<SignalId>,
 }
 
@@ -53,12 +53,12 @@ impl Query<'_> {
         self.text.trim().is_empty()
     }
 
-    /// Whether a signal may be shown for this task at all, its relevance aside.
+    /// Whether a signal may be shown for this task, regardless of its relevance.
     pub(super) fn admits(&self, entry: &Entry) -> bool {
         self.fits(&entry.signal) && entry.is_seen(self)
     }
 
-    /// Returns whether the task can use a signal, whoever may see it.
+    /// Returns whether the task can use a signal, ignoring visibility.
     pub(crate) fn fits(&self, signal: &Signal) -> bool {
         let is_followed = match &signal.body {
             SignalBody::Text { .. } => self.reads_text,
@@ -69,7 +69,7 @@ impl Query<'_> {
 }
 
 impl Entry {
-    /// Whether one of those who have said it shares it with the one who asks.
+    /// Whether any claim of the signal is visible to the query's audience.
     pub(super) fn is_seen(&self, query: &Query<'_>) -> bool {
         let author = (self.signal.author, self.signal.share);
         let mut all = std::iter::once(&author).chain(self.others.iter());
@@ -82,7 +82,7 @@ fn requirements_hold(signal: &Signal, state: &BTreeMap<String, String>) -> bool 
     required.all(|(key, value)| state.get(key) == Some(value))
 }
 
-/// As much of a text as is looked at.
+/// Truncates a text to the part that is searched.
 pub(super) fn beginning(text: &str) -> &str {
     &text[..text.floor_char_boundary(QUERY_BYTES_MAX)]
 }

@@ -10,30 +10,31 @@ use super::vectors::Sketch;
 use super::{DocumentId, Entry, Hidden, Query, Vector, words};
 use crate::choice::hygiene;
 
-/// A lesson of this size dilutes no task.
+/// A lesson of up to this size never dilutes its task, unless it is an example.
 const SHORT_LESSON_BYTES: usize = 80;
 
-/// A lesson, or a task that taught it.
+/// An indexed text: a lesson, or a task that taught it.
 #[derive(Debug, Clone)]
 pub(super) struct Document {
     pub(super) id: DocumentId,
     pub(super) entry: Entry,
-    /// The lesson's node and a hash of its source, which identify its writer.
+    /// The author's node. Together with `source`, a hash of the lesson's source, it identifies the writer.
     pub(super) node: u64,
     pub(super) source: u32,
-    /// Whether the lesson requires attributes of a task. A copy, because a query checks many lessons that it never reads.
+    /// Whether the lesson requires task attributes. Copied here because a query checks many lessons that it never
+    /// reads.
     pub(super) is_conditional: bool,
-    /// The task and its tenant.
+    /// The tenant and the text of the task, if this is a task document.
     pub(super) task: Option<(u128, Box<str>)>,
-    /// Its terms, sorted and with repetitions.
+    /// The term hashes, sorted and with repetitions.
     pub(super) terms: Box<[u32]>,
-    /// The words of its task, if outcomes weigh them; see [`super::trained`].
+    /// The words of the task, if relevance feedback weights them; see [`super::trained`].
     pub(super) task_words: Box<[u32]>,
     pub(super) vector: Option<Vector>,
 }
 
 impl Document {
-    /// Returns whether a task of the lesson's scope, which reads text, can use it.
+    /// Returns whether a task can use the lesson, given that the task is in its scope and reads text.
     pub(super) fn fits(&self, query: &Query<'_>) -> bool {
         !self.is_conditional || query.fits(&self.entry.signal)
     }
@@ -45,7 +46,7 @@ impl Document {
             .next()
     }
 
-    /// Returns that answer, or else the lesson's text.
+    /// Returns the lesson's right answer if it states one, or else its text.
     pub(super) fn teaching(&self) -> &str {
         self.answer()
             .or_else(|| self.entry.signal.body.text())
@@ -63,8 +64,9 @@ impl Document {
     }
 }
 
-/// Whether a lesson is code or an example, which would dilute the task that taught it. Prose shares words with the tasks that it
-/// fits, which tells it from a lesson of wrong feedback, so it is indexed with its task.
+/// Whether a lesson is code or an example, whose terms would dilute the task that taught it. Prose is indexed together
+/// with its task: it shares words with the tasks that it fits, which distinguishes it from a lesson based on wrong
+/// feedback.
 pub(super) fn dilutes(lesson: &str, task: &str) -> bool {
     let is_word = |token: &&str| {
         let word = token.trim_matches(|c: char| c.is_ascii_punctuation());
@@ -80,17 +82,18 @@ pub(super) fn dilutes(lesson: &str, task: &str) -> bool {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Corpus {
     pub(super) documents: Vec<Option<Document>>,
-    /// By slot, the inverse root of the number of terms. Separate from the documents, because a query reads all of them.
+    /// The length normalization by slot: the inverse square root of the number of terms. Separate from the documents,
+    /// because a query reads all of them.
     pub(super) scales: Vec<f32>,
-    /// By slot, the sketch of the embedding. Empty until a document has one.
+    /// The sketch of each slot's embedding. Empty until a document has one.
     pub(super) sketches: Vec<Option<Sketch>>,
     /// The slots of the lessons that require attributes of a task.
     pub(super) conditional: BTreeSet<u32>,
-    /// By term, the sorted slots of the documents that contain it.
+    /// The posting lists: for each term, the sorted slots of the documents that contain it.
     postings: HashMap<u32, Vec<u32>>,
     slots: BTreeMap<DocumentId, u32>,
     free: Vec<u32>,
-    /// The slots of the documents with a task, by its tenant and then by their hash.
+    /// The slots of the task documents, by tenant and then by document hash.
     tasks: BTreeMap<u128, BTreeMap<SignalId, u32>>,
 }
 
@@ -99,7 +102,7 @@ impl Corpus {
         self.slots.len()
     }
 
-    /// Returns the slots of the documents with a task of one tenant, by hash.
+    /// Returns the slots of one tenant's task documents, in hash order.
     pub(super) fn task_slots(&self, tenant: u128) -> impl Iterator<Item = u32> {
         self.tasks
             .get(&tenant)
@@ -108,7 +111,7 @@ impl Corpus {
             .copied()
     }
 
-    /// Returns the slots of the documents without a task, by ID.
+    /// Returns the slots of the documents without a task, in ID order.
     pub(super) fn lesson_slots(&self) -> impl Iterator<Item = u32> {
         let own = self.slots.iter().filter(|(id, _)| id.hash == id.lesson);
         own.map(|(_, slot)| *slot)
@@ -131,7 +134,7 @@ impl Corpus {
         slots.filter_map(|(_, slot)| self.at(*slot))
     }
 
-    /// Returns one document of each lesson, by ID from `start` and around.
+    /// Returns one document per lesson, in ID order from `start`, wrapping around.
     pub(super) fn lessons_from(&self, start: SignalId) -> impl Iterator<Item = &Document> {
         let start = bound(start, 0);
         let slots = self.slots.range(start..).chain(self.slots.range(..start));
@@ -237,7 +240,8 @@ impl Corpus {
         document.map(|document| document.vector = Some(vector)).is_some()
     }
 
-    /// Returns the sorted slots of the documents that a query may not see: other tenants' tasks, and those after its snapshot.
+    /// Returns the sorted slots of the documents that a query may not see: other tenants' tasks, and documents newer
+    /// than its snapshot.
     pub(super) fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<u32> {
         let lessons = hidden.signals.iter();
         let documents = lessons.flat_map(|id| self.slots.range(bound(*id, 0)..=bound(*id, 0xff)));

@@ -1,5 +1,5 @@
-//! The lessons of one scope, partitioned by who may see them. A query reads only its own partitions, so other tenants' lessons
-//! cost it no time and enter none of its statistics.
+//! The lessons of one scope, partitioned by visibility. A query reads only the partitions that it may see, so other
+//! tenants' lessons affect neither its time nor its statistics.
 
 use std::collections::BTreeMap;
 use std::iter::{from_fn, once};
@@ -11,13 +11,13 @@ use anthill_contracts::knowledge::signal::{Origin, Signal, Visibility};
 use super::corpus::{Corpus, Document};
 use super::{DocumentId, Entry, Query};
 
-/// A claim of a lesson, without its node unless that decides who sees it.
+/// A claim of a lesson, with its node zeroed unless the node determines its visibility.
 type Claim = (Origin, Visibility);
 
 /// The corpora of a scope, by the claims of their lessons.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Partitions {
-    /// Shared with copies for reports, so that a write during a report copies one corpus at most.
+    /// Copy-on-write: shared with the copies for reports, so that a write during a report copies at most one corpus.
     corpora: BTreeMap<Vec<Claim>, Arc<Corpus>>,
 }
 
@@ -44,7 +44,7 @@ impl Partitions {
         self.find(lesson).map(|(_, corpus)| &**corpus)
     }
 
-    /// Like [`Self::of`], for a change.
+    /// Like [`Self::of`], but returns a mutable reference.
     pub(super) fn of_mut(&mut self, lesson: &Signal) -> Option<&mut Corpus> {
         let claims = self.find(lesson)?.0.clone();
         self.corpora.get_mut(&claims).map(Arc::make_mut)
@@ -74,7 +74,7 @@ impl Partitions {
         removed
     }
 
-    /// Returns one document of each lesson that a query may see, by ID from `start` and around.
+    /// Returns one document per lesson that a query may see, in ID order from `start`, wrapping around.
     pub(super) fn lessons_from<'a>(
         &'a self,
         start: SignalId,
@@ -99,7 +99,7 @@ impl Partitions {
             .collect()
     }
 
-    /// Starts with the corpus of the lesson's own claim, since most lessons have no other.
+    /// Finds a lesson's corpus. Tries that of the lesson's own claim first, since most lessons have no other.
     fn find(&self, lesson: &Signal) -> Option<(&Vec<Claim>, &Arc<Corpus>)> {
         let likely = self
             .corpora

@@ -1,8 +1,9 @@
-//! Ranks lessons by their similarity to a task, on a scale from 0 to 1 that allows a threshold.
+//! Ranks lessons by their similarity to a task, on an absolute scale from 0 to 1 that allows a threshold.
 //!
-//! Keyword similarity is the mean of two cosines, over word stems and over character 4-grams. Only the task's terms are weighted
-//! by inverse document frequency (as in the SMART scheme `lnc.ltc`). With embeddings, their cosine counts as much again. A first
-//! pass estimates the similarity from the task's rarest terms, and the best documents are then scored exactly.
+//! Keyword similarity is the mean of two cosines, over word stems and over character 4-grams. Only the task's terms are
+//! weighted by inverse document frequency (as in the SMART scheme `lnc.ltc`). If embeddings are available, their cosine
+//! has equal weight. A first pass estimates the similarity from the task's rarest terms, and the best documents are
+//! then scored exactly.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -19,38 +20,42 @@ use super::weights::WeightedTerms;
 use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, Vector, words};
 use crate::choice::{email, hygiene};
 
-/// Most lessons that a query returns.
+/// Maximum number of lessons that a query returns.
 pub const CANDIDATES_MAX: usize = 32;
 
-/// Most candidates from one source on one node, and from one node. Matching words are cheap, so a writer could fill all ranks.
+/// Maximum number of candidates per writer (a source on a node), and per node. Keyword stuffing is cheap, so one writer
+/// could otherwise fill every rank.
 const PER_WRITER_MAX: usize = CANDIDATES_MAX / 2;
 const PER_NODE_MAX: usize = CANDIDATES_MAX * 3 / 4;
 
-/// Most documents of one lesson that are scored exactly, and most lessons that are returned although they are out of use.
+/// Maximum number of documents per lesson that are scored exactly. `UNUSABLE_MAX` limits the results that are out of
+/// use.
 const PER_LESSON_MAX: usize = 4;
 const UNUSABLE_MAX: usize = 4;
 
-/// Most postings that are visited for the duplicates of a lesson.
+/// Maximum number of postings visited in the search for a lesson's duplicates.
 const DUPLICATE_VISITS_MAX: usize = 2_000;
 
-/// A task with more words has a lower threshold for its best few lessons, since a short rule can match only a part of it.
+/// A task with more words than this has a lower threshold for its best few lessons, since a short rule can match only
+/// part of it.
 const SHORT_TASK_WORDS: f64 = 16.0;
 const PARTIAL_MATCHES_MAX: usize = 2;
 
-/// Most lessons of one writer that are returned although they match only a task's template.
+/// Maximum number of lessons per writer that are returned although they match only a task's template.
 const TEMPLATE_MATCHES_MAX: usize = 2;
 
-/// Their relevance, which is just enough for a share of the outcome.
+/// The relevance of a template-only match, which is just enough to get credit for the outcome.
 const WEAK_RELEVANCE: f64 = 0.14;
 
-/// Text that has taught no more different things may be one recurring task, whose answer has changed or was once wrong.
+/// A shared text that has taught at most this many different things may be one recurring task, whose answer has changed
+/// or was once wrong.
 const RECURRING_TEACHINGS_MAX: usize = 2;
 
-/// The number of best matches that can corroborate another, and their weight together.
+/// The number of top matches that can corroborate another match. `CORROBORATION` is their total weight.
 const WITNESSES: usize = 8;
 const CORROBORATION: f64 = 1.5;
 
-/// One search for lessons.
+/// The state of one search for lessons.
 struct Search<'a> {
     index: &'a Index,
     corpora: Vec<VisibleCorpus<'a>>,
@@ -59,8 +64,8 @@ struct Search<'a> {
 }
 
 impl Index {
-    /// Returns the signals that fit a task, with their relevance: the actions with 1, then the lessons, best first. Lessons that
-    /// are not `is_usable` take no place from the others.
+    /// Returns the signals that apply to a task, with their relevance: the actions with 1, then the lessons, best
+    /// first. Lessons that fail `is_usable` do not count toward the candidate limit of the first pass.
     pub fn candidates(
         &self,
         query: &Query<'_>,
@@ -70,7 +75,7 @@ impl Index {
         self.trained_candidates(query, hidden, is_usable, &|_| Vec::new())
     }
 
-    /// Like [`Self::candidates`], with the outcomes that have trained the search.
+    /// Like [`Self::candidates`], but reranks by relevance feedback.
     pub fn trained_candidates(
         &self,
         query: &Query<'_>,
@@ -96,7 +101,7 @@ impl Index {
         found
     }
 
-    /// Returns the lessons of a lesson's scope that share most of its rare terms.
+    /// Returns the lessons in the same scope that share the most rare terms with `lesson`.
     pub fn neighbours(&self, lesson: &Signal) -> Vec<&Signal> {
         let Some(partitions) = self.lessons.get(&lesson.scope) else {
             return Vec::new();
@@ -162,7 +167,7 @@ impl Index {
 }
 
 impl<'a> Search<'a> {
-    /// Returns a task's terms, and the documents that are worth scoring exactly.
+    /// Returns a task's weighted terms, and the documents that are worth scoring exactly.
     fn first_pass(
         &self,
         query: &Query<'_>,
@@ -179,7 +184,7 @@ impl<'a> Search<'a> {
         (weighted, closest)
     }
 
-    /// Returns arbitrary tasks of the kind, or its lessons if it has few tasks, since a lesson may quote its task.
+    /// Returns a sample of the kind's tasks, or of its lessons if it has few tasks, since a lesson may quote its task.
     fn examples(&self, query: &Query<'_>) -> Vec<&'a Document> {
         let tasks = self.corpora.iter().flat_map(|visible| visible.tasks(query));
         let mut examples: Vec<&Document> = tasks.take(EXAMPLES_MAX).collect();
@@ -193,7 +198,7 @@ impl<'a> Search<'a> {
         examples
     }
 
-    /// Returns the lessons that match a task's words outside of its template.
+    /// Returns the lessons that match a task's words outside its template.
     fn beside_template(
         &self,
         query: &Query<'_>,
@@ -223,8 +228,8 @@ impl<'a> Search<'a> {
             .collect()
     }
 
-    /// Adds those of `general`, the matches of the whole task, that may concern its template. A right answer does so only
-    /// if the template has few.
+    /// Extends `own` with the matches of the whole task, `general`, that may concern its template. A right answer
+    /// qualifies only if the template has few distinct answers.
     fn with_weak_matches(
         &self,
         mut own: Vec<(SignalId, f64)>,
@@ -268,7 +273,7 @@ impl<'a> Search<'a> {
         own
     }
 
-    /// Returns the best document of each lesson that is relevant enough, best first.
+    /// Returns the best document of each sufficiently relevant lesson, best first.
     fn score(
         &self,
         query: &Query<'_>,
@@ -286,7 +291,8 @@ impl<'a> Search<'a> {
                 let own = template.and_then(|template| template.strip(document));
                 weighted.similarity(own.as_deref().unwrap_or(&document.terms))
             };
-            // The query's embedding has no part in the template's direction, so the document's part in it only dilutes.
+            // The query's embedding is orthogonal to the template's direction, so the document's component along it
+            // only dilutes the cosine.
             let shared = direction
                 .flatten()
                 .and_then(|direction| vector(document, self.hidden)?.cosine(direction));
@@ -298,11 +304,11 @@ impl<'a> Search<'a> {
                 ),
                 None => (f64::from(keywords), self.index.relevance_min),
             };
-            // A lesson that requires attributes of the task concerns it, whatever its words.
+            // A lesson that requires attributes of the task is relevant regardless of its words.
             let least = if document.is_conditional { threshold } else { 0.0 };
             scored.push((document, relevance.clamp(least, 1.0), threshold));
         }
-        // An example ties with its own task, which alone has outcomes.
+        // An example ties with the document of its own task. Prefer the latter, which alone has feedback.
         let order = |document: &Document| (document.task.is_none(), document.id);
         scored.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| order(a.0).cmp(&order(b.0))));
         let mut found: Vec<(&Document, f64)> = Vec::new();
@@ -343,7 +349,8 @@ fn neighbours<'a>(corpus: &'a Corpus, own: &Document) -> impl Iterator<Item = &'
     others.take(8).map(|document| &*document.entry.signal)
 }
 
-/// Raises the relevance of matches whose meaning is close to that of the best others. A lesson from wrong feedback is mostly alone.
+/// Boosts the matches whose embeddings are close to the other top matches. A lesson based on wrong feedback is usually
+/// isolated.
 fn corroborated(matches: &[(&Document, f64)], hidden: &Hidden) -> Vec<(SignalId, f64)> {
     let raise = |(document, relevance): &(&Document, f64)| {
         let others = matches

@@ -1,7 +1,9 @@
-//! Separates a task's own words from a template that it shares with other tasks, such as a prompt, a form or a legal footer.
+//! Separates a task's own words from a template that it shares with other tasks, such as a prompt, a form or a legal
+//! footer.
 //!
-//! A template makes all tasks resemble each other. It consists of the words that almost all examples of the kind contain, and
-//! of long passages that several of the closest tasks contain verbatim although they taught different things.
+//! A template makes all tasks resemble each other. It consists of the words that almost all sampled documents of the
+//! kind contain, and of long passages that several of the closest tasks contain verbatim although they taught different
+//! things.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Deref;
@@ -10,44 +12,49 @@ use super::corpus::Document;
 use super::{Vector, words};
 use crate::choice::{email, hygiene};
 
-/// Most examples of a kind that are read.
+/// Maximum number of documents sampled from a kind.
 pub(super) const EXAMPLES_MAX: usize = 32;
 
-/// A word that fewer examples share may be the subject of the first few lessons of a kind.
+/// Minimum sample size for detecting template words. In a smaller sample, a common word may just be the topic of the
+/// kind's first lessons.
 pub(super) const EXAMPLES_MIN: usize = 16;
 
-/// A shorter shared passage may be the subject of the closest tasks.
+/// Minimum length of a template passage. A shorter shared passage may be the topic of the closest tasks.
 const PASSAGE_BYTES_MIN: usize = 100;
 
-/// The length of the pieces by which texts are compared.
+/// The length of the shingles by which texts are compared.
 const PIECE_BYTES: usize = 24;
 
-/// The cut of a long task moves with the length of its own words, so this near to it few samples have the same passage.
+/// The elided part of a long task shifts with the length of its own text, so within this distance of it, a match in any
+/// one sample is enough.
 const CUT_BYTES: usize = 300;
 
-/// Fewer words may be only a number, a name or a greeting.
+/// Minimum number of words outside the template for a task to have its own topic. Fewer may be only a number, a name or
+/// a greeting.
 const OWN_WORDS_MIN: usize = 3;
 
-/// Most of the closest tasks that are compared.
+/// Maximum number of closest tasks that are compared.
 const SAMPLES_MAX: usize = 12;
 
-/// Beside a longer template, too little of an embedding is the task's own.
+/// Maximum template length for using embeddings. With a longer template, too little of an embedding is specific to the
+/// task.
 const EMBEDDED_BYTES_MAX: usize = 1000;
 
-/// Fewest embeddings whose mean stands for the template.
+/// Minimum number of embeddings whose mean represents the template.
 const VECTORS_MIN: usize = 8;
 
-/// A task's text, split by a template.
+/// A task's text, split into its template and the rest.
 pub(super) struct Template {
     /// The sorted terms of the template.
     terms: Vec<u32>,
     bytes: usize,
-    /// The task's other words.
+    /// The task's text outside the template.
     pub(super) own_text: String,
 }
 
 impl Template {
-    /// Returns the template of a task's excerpt, which is read only if necessary. `examples` are arbitrary documents of its kind.
+    /// Detects the template in a task's excerpt, which is evaluated only if necessary. `examples` are sampled documents
+    /// of its kind.
     pub(super) fn find(
         task: &impl Deref<Target = String>,
         terms: &[u32],
@@ -70,7 +77,8 @@ impl Template {
                 (word, words::term(letters), is_in_passage)
             })
             .collect();
-        // A passage explains why all examples have its words. Outside of it, they are the task's own.
+        // A passage explains why all examples contain its words. Outside the passage, these words are specific to the
+        // task.
         let of_passages = marked.iter().filter(|(.., is_in_passage)| *is_in_passage);
         let explained: BTreeSet<u32> = of_passages.map(|(_, term, _)| *term).collect();
         let mut shared_text = String::new();
@@ -89,17 +97,17 @@ impl Template {
         })
     }
 
-    /// Returns the number of its terms.
+    /// Returns the number of terms in the template.
     pub(super) fn len(&self) -> usize {
         self.terms.len()
     }
 
-    /// Returns whether the task has too few words of its own to be about something else than the shared text.
+    /// Returns whether the task has too few words outside the template to be about anything else.
     pub(super) fn is_most_of_task(&self) -> bool {
         words::split(&words::terms(&self.own_text, &[]))[0].len() < OWN_WORDS_MIN
     }
 
-    /// Returns a document's terms without those of the template, or `None` if it does not contain the template.
+    /// Returns a document's terms minus the template's, or `None` if it contains less than half of the template.
     pub(super) fn strip(&self, document: &Document) -> Option<Vec<u32>> {
         let mut template = self.terms.iter().peekable();
         let mut own = document.terms.to_vec();
@@ -110,7 +118,8 @@ impl Template {
         (2 * (document.terms.len() - own.len()) >= self.terms.len()).then_some(own)
     }
 
-    /// Returns the documents that contain about as much of the template as any does. Others share only a prompt around it.
+    /// Returns the documents that contain nearly as much of the template as the fullest one. The others share only a
+    /// prompt around it.
     pub(super) fn holders<'a>(&self, documents: &[&'a Document]) -> Vec<&'a Document> {
         let held =
             |document: &&'a Document| Some((document.terms.len() - self.strip(document)?.len(), *document));
@@ -120,7 +129,8 @@ impl Template {
         fullest.map(|(_, document)| document).collect()
     }
 
-    /// Returns whether most of these holders have as few words of their own, besides their answer, as an alert has.
+    /// Returns whether most of `holders` have almost no words besides the template and their answer, as is typical of
+    /// alerts.
     pub(super) fn is_most_of(&self, holders: &[&Document]) -> bool {
         let is_alike = |document: &&&Document| {
             let own = self.strip(document).unwrap_or_default();
@@ -131,7 +141,7 @@ impl Template {
         2 * holders.iter().filter(is_alike).count() > holders.len()
     }
 
-    /// Returns the template's direction among embeddings: the mean of the examples that contain it.
+    /// Returns the template's direction in embedding space: the mean of the examples that contain it.
     pub(super) fn direction<'a>(
         &self,
         examples: impl Iterator<Item = (&'a Document, &'a Vector)>,
@@ -145,7 +155,7 @@ impl Template {
     }
 }
 
-/// Returns the words among a task's terms that nine of ten examples contain.
+/// Returns the words among a task's terms that at least 90 % of the examples contain.
 fn universal_words(terms: &[u32], examples: &[&Document]) -> Vec<u32> {
     let is_universal = |word: &u32| {
         let mut without = examples
@@ -160,7 +170,7 @@ fn universal_words(terms: &[u32], examples: &[&Document]) -> Vec<u32> {
         .collect()
 }
 
-/// Returns different tasks that taught different things.
+/// Returns distinct tasks among `closest` that taught different things.
 fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
     let mut taught = BTreeSet::new();
     let mut samples = Vec::new();
@@ -177,8 +187,8 @@ fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
     samples
 }
 
-/// Returns for each byte of a task whether it lies in a long passage of several samples, in text that most of them share, or in
-/// a part of a signature that any has.
+/// Returns a mask of the task's bytes that are in a long passage of several samples, in text that most samples share,
+/// or in a part of a signature that any sample has.
 fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     if samples.len() < 2 && email::signatures(task).next().is_none() {
         return vec![false; task.len()];
@@ -211,7 +221,7 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
     {
         run.fill(false);
     }
-    // The labels of a form are short, but add up. Tasks of another form do not count.
+    // A form's labels are short, but they add up. Samples of a different form do not count.
     let is_alike = |number: &usize| {
         let shared = holders.iter().filter(|bits| **bits & (1 << number) != 0);
         shared.count() >= PIECE_BYTES

@@ -1,8 +1,8 @@
-//! Lets outcomes train the search for lessons that are code or examples, which only their tasks can find.
+//! Relevance feedback for lessons that are code or examples, which can be found only through their tasks.
 //!
-//! When a task succeeds with such a lesson, the words that it shares with the lesson's own task count as kept. A word weighs its
-//! rarity times the share of successes that kept it, so names and numbers fade, and "largest" or "how many" gain. Prose keeps the
-//! keyword ranking, which is more robust against wrong feedback.
+//! When a task succeeds with such a lesson, each word that it shares with the lesson's own task counts as a hit. A
+//! word's weight is its rarity times its hit rate, so names and numbers lose weight, and "largest" or "how many" gain
+//! it. Prose uses the plain keyword ranking, which is more robust against wrong feedback.
 
 use std::collections::BTreeMap;
 
@@ -12,24 +12,25 @@ use super::corpus::Document;
 use super::visible::VisibleCorpus;
 use super::{DocumentId, Index, Query, words};
 
-/// The part of a relevance, as an exponent, that the trained similarity decides.
+/// The weight of the feedback similarity in its geometric mean with the keyword relevance.
 const TRAINED_POWER: f64 = 0.8;
 
-/// The prior of a word's share: this many kept in this many successes.
+/// The prior for a word's hit rate: this many hits in `PRIOR_SUCCESSES` successes.
 const PRIOR_KEPT: f64 = 0.3;
 const PRIOR_SUCCESSES: f64 = 2.0;
 
-/// Most further tasks of the kind whose successes are read.
+/// Maximum number of the kind's other tasks whose feedback is read.
 const SAMPLE_TASKS: usize = 256;
 
-/// Imagined documents without a word, as in the keyword search.
+/// IDF smoothing: the number of pseudo-documents without the word, as in the keyword search.
 const SMOOTHING: f64 = 50.0;
 
-/// Returns a stored task's number of successes, followed by the number that kept each of its words. It may be empty.
+/// Looks up the feedback for a stored task: its number of successes, followed by the hits for each of its words. The
+/// result may be empty.
 pub type KeptWords<'a> = &'a dyn Fn(DocumentId) -> Vec<u32>;
 
 impl Index {
-    /// Returns the stored task of a lesson that is closest to a task that has succeeded with it, and what that adds to its
+    /// Returns the lesson's stored task that is closest to the successful `task`, and the counts to add to its
     /// [`KeptWords`].
     pub fn kept_words(&self, lesson: &Signal, tenant: u128, task: &str) -> Option<(DocumentId, Vec<u32>)> {
         let documents = self.corpus(lesson)?.of_lesson(lesson.id);
@@ -51,7 +52,8 @@ impl Index {
     }
 }
 
-/// Adjusts the relevance of the matches that are such tasks, by the successes of these and of a sample of others, and sorts the matches again.
+/// Rescores the matches that have task words, using their feedback and that of a sample of other tasks, and sorts all
+/// matches again.
 pub(super) fn rerank(
     matches: &mut [(&Document, f64)],
     query: &Query<'_>,
@@ -94,7 +96,7 @@ pub(super) fn rerank(
     }
     let documents = corpora.iter().map(VisibleCorpus::len).sum::<usize>() as f64;
     let weigh = |(word, [kept, successes]): (u32, [f64; 2])| {
-        // The index has no stop words.
+        // Stop words are not indexed, so assume their document frequency.
         let frequency = if words::is_stop_word(word) {
             documents / 4.0
         } else {

@@ -1,27 +1,29 @@
-//! Embeddings with eight bits per number, compared by their angle. They come from outside: this crate calls no model.
+//! Embeddings quantized to eight bits per component, and compared by cosine. Callers supply them: this crate calls no
+//! model.
 
-/// Most numbers of a vector.
+/// Maximum number of dimensions of a vector.
 pub const DIMENSIONS_MAX: usize = 4096;
 
-/// A direction of meaning: a vector scaled so that its largest number is 127 or -127.
+/// An embedding, scaled so that its largest component is 127 or -127.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vector {
     numbers: Box<[i8]>,
     norm_bits: u32,
 }
 
-/// The signs of a vector's numbers, folded into 256 bits. The share of bits in which two differ estimates their angle.
+/// The signs of a vector's components, folded into 256 bits. The Hamming distance of two sketches estimates the angle
+/// between their vectors.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sketch([u64; 4]);
 
 const SKETCH_BITS: usize = 256;
 
 impl Vector {
-    /// A vector of these numbers; `None` where they are none, too many, or all zero.
+    /// Creates a vector. Returns `None` if the components are empty, too many, or all zero.
     pub fn new(numbers: impl Into<Box<[i8]>>) -> Option<Self> {
         let numbers = numbers.into();
         if numbers.len() > DIMENSIONS_MAX {
-            // Their product might not fit its sum.
+            // The dot product could overflow.
             return None;
         }
         let norm = (dot(&numbers, &numbers) as f32).sqrt();
@@ -31,12 +33,11 @@ impl Vector {
         })
     }
 
-    /// Its numbers.
     pub fn numbers(&self) -> &[i8] {
         &self.numbers
     }
 
-    /// Returns the direction of a weighted sum of directions.
+    /// Returns the direction of a weighted sum of normalized vectors.
     #[expect(clippy::cast_possible_truncation, reason = "no number exceeds the largest")]
     pub(super) fn sum<'a>(parts: impl IntoIterator<Item = (f32, &'a Self)>) -> Option<Self> {
         let mut sums = Vec::new();
@@ -52,7 +53,7 @@ impl Vector {
         Self::new(numbers.collect::<Vec<_>>())
     }
 
-    /// Returns the part that is perpendicular to another direction.
+    /// Returns the component that is orthogonal to `other`.
     pub(super) fn without(&self, other: &Self) -> Option<Self> {
         Self::sum([(1.0, self), (-self.cosine(other)?, other)])
     }
@@ -79,8 +80,8 @@ impl Vector {
         }
     }
 
-    /// The cosine of the angle between two vectors; `None` where their numbers of dimensions differ, for then two
-    /// models have made them.
+    /// Returns the cosine similarity, or `None` if the dimensions differ, which means that different models produced
+    /// the vectors.
     pub fn cosine(&self, other: &Self) -> Option<f32> {
         (self.numbers.len() == other.numbers.len()).then(|| {
             let norms = f32::from_bits(self.norm_bits) * f32::from_bits(other.norm_bits);

@@ -1,12 +1,14 @@
-//! A corpus as one query sees it, and the first pass over it.
+//! The part of a corpus that is visible to one query, and the first ranking pass over it.
 
 use super::corpus::{Corpus, Document};
 use super::{Hidden, Query, Vector};
 
-/// Most embeddings of a corpus that the first pass compares exactly. Their sketches choose them.
+/// Maximum number of embeddings per corpus that the first pass compares exactly. They are preselected by their
+/// sketches.
 const EXACT_VECTORS_MAX: usize = 2048;
 
-/// A corpus, and the sorted slots of the documents that do not exist for the query. They count for no statistic either.
+/// A corpus, and the sorted slots of the documents that are hidden from the query. These are also excluded from all
+/// statistics.
 pub(super) struct VisibleCorpus<'a> {
     pub(super) corpus: &'a Corpus,
     pub(super) absent: Vec<u32>,
@@ -17,13 +19,13 @@ impl<'a> VisibleCorpus<'a> {
         self.corpus.len() - self.absent.len()
     }
 
-    /// Returns the documents with a task of the query's tenants, in an order that is the same on every node.
+    /// Returns the task documents of the query's tenants, in an order that is the same on every node.
     pub(super) fn tasks(&self, query: &Query<'_>) -> impl Iterator<Item = &'a Document> {
         let tenants = query.audience.tenants.iter();
         self.present(tenants.flat_map(|tenant| self.corpus.task_slots(*tenant)))
     }
 
-    /// Returns the documents without a task, likewise.
+    /// Returns the documents without a task, in an order that is the same on every node.
     pub(super) fn lessons(&self) -> impl Iterator<Item = &'a Document> {
         self.present(self.corpus.lesson_slots())
     }
@@ -45,8 +47,8 @@ impl<'a> VisibleCorpus<'a> {
                 .count()
     }
 
-    /// Returns the documents that may match, each with an estimate of its similarity. The numbers of terms are those of the task's
-    /// template and of its own words.
+    /// Returns the documents that may match, each with an estimate of its similarity. The two term counts are for the
+    /// task's template and for its remaining text.
     pub(super) fn estimates(
         &self,
         weights: &[(u32, f32)],
@@ -65,7 +67,7 @@ impl<'a> VisibleCorpus<'a> {
             *score *= scale;
         }
         if template_terms > 0 {
-            // A template must not make its tasks look long, or short lessons would take all places.
+            // Exclude the template from the length normalization, or short lessons would take every rank.
             for (score, scale) in scores.iter_mut().zip(&corpus.scales) {
                 let length = scale.powi(-2);
                 let own = (length - template_terms as f32).max(own_terms as f32);
@@ -89,7 +91,8 @@ impl<'a> VisibleCorpus<'a> {
             .collect()
     }
 
-    /// Adds the cosine of their embeddings to the scores of the promising documents. Without one, keywords count twice.
+    /// Adds the embedding cosine to the scores of the promising documents. For a document without one, the keyword
+    /// score counts twice.
     fn add_cosines(&self, scores: &mut [f32], query: &Query<'_>, hidden: &Hidden) {
         let Some(estimator) = query.vector.map(Vector::estimator) else {
             return;
@@ -113,7 +116,8 @@ impl<'a> VisibleCorpus<'a> {
     }
 }
 
-/// Returns the cosine of the embeddings of a document and a task, if both have one of the same model.
+/// Returns the cosine between the embeddings of a document and a task, floored at 0, if both have one from the same
+/// model.
 pub(super) fn cosine(document: &Document, query: &Query<'_>, hidden: &Hidden) -> Option<f32> {
     Some(vector(document, hidden)?.cosine(query.vector?)?.max(0.0))
 }

@@ -1,21 +1,22 @@
-//! Weighs a task's terms by their rarity, and compares documents with them.
+//! TF-IDF weights for a task's terms, and their similarity to a document.
 
 use super::visible::VisibleCorpus;
 use super::words;
 
-/// Most postings that the first pass visits for a task.
+/// Maximum number of postings that the first pass visits for a task.
 const VISITS_MAX: usize = 100_000;
 
-/// Imagined documents without a term. Otherwise the words of a kind's only lesson would all look common.
+/// IDF smoothing: the number of pseudo-documents without the term. Otherwise the words of a kind's only lesson would
+/// all look common.
 const SMOOTHING: f32 = 50.0;
 
-/// A task's terms that occur in a corpus.
+/// The weighted terms of a task that occur in the corpora.
 pub(super) struct WeightedTerms {
-    /// Sorted by term, and scaled so that the words and the 4-grams each have length 1.
+    /// The weights, sorted by term. Words and 4-grams are each normalized to unit length.
     weights: Vec<(u32, f32)>,
-    /// The rarest of them, which the first pass uses.
+    /// The rarest terms, which the first pass uses.
     pub(super) rarest: Vec<(u32, f32)>,
-    /// The number of the task's words.
+    /// The number of words in the task.
     pub(super) words: usize,
 }
 
@@ -24,7 +25,8 @@ impl WeightedTerms {
         let documents = corpora.iter().map(VisibleCorpus::len).sum::<usize>() as f32 + SMOOTHING;
         let mut weights = Vec::new();
         let mut by_frequency = Vec::new();
-        // A text has about four 4-grams for each word. These factors make up for the first pass's single document length.
+        // A text has about four 4-grams per word. These factors compensate for the first pass using one document length
+        // for both.
         for (terms, factor) in words::split(terms).into_iter().zip([1.1, 0.55]) {
             let weigh = |run: &[u32]| {
                 let frequency: usize = corpora.iter().map(|corpus| corpus.frequency(run[0])).sum();

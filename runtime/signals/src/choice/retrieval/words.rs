@@ -1,20 +1,21 @@
-//! Splits a text into terms: hashed word stems, and hashed character 4-grams.
+//! Tokenization: splits a text into terms, which are hashed word stems and hashed character 4-grams.
 //!
-//! A name such as `read_file` counts as its parts and as a whole. All languages get English stems: a wrong stem is wrong on both
-//! sides, and the 4-grams find what it hides. In scripts without spaces, each pair of characters counts as a word.
+//! An identifier such as `read_file` counts as its parts and as a whole. All languages get English stems: a wrong stem
+//! is equally wrong in the query and the document, and the 4-grams recover the lost matches. In scripts without spaces,
+//! each pair of characters counts as a word.
 
 use rust_stemmers::{Algorithm, Stemmer};
 
-/// Longest word that is indexed, in bytes; longer ones are data.
+/// Maximum length of an indexed word, in bytes. Longer ones are treated as data.
 const WORD_BYTES_MAX: usize = 40;
 
-/// Longest task whose words are weighed by outcomes.
+/// Maximum length of a task that gets relevance feedback, in bytes.
 const SHORT_TASK_BYTES_MAX: usize = 600;
 
 /// The bit that is set in the term of a 4-gram and clear in that of a word.
 const GRAM: u32 = 1 << 31;
 
-/// Words that stand in every text and tell none from another.
+/// Words that are too common to distinguish texts. Sorted for binary search.
 const STOP_WORDS: &[&str] = &[
     "a", "about", "all", "also", "an", "and", "any", "are", "as", "at", "be", "because", "been", "but", "by",
     "can", "could", "did", "do", "does", "each", "for", "from", "had", "has", "have", "he", "her", "his",
@@ -25,12 +26,12 @@ const STOP_WORDS: &[&str] = &[
     "would", "you", "your",
 ];
 
-/// The hash of one word, as it stands in [`anthill_contracts::knowledge::signal::Trigger::terms`].
+/// Returns the hash of one word, as stored in [`anthill_contracts::knowledge::signal::Trigger::terms`].
 pub fn term(word: &str) -> u32 {
     hash(&Stemmer::create(Algorithm::English).stem(&word.to_lowercase()))
 }
 
-/// Returns the terms of a text and of further hashed words, sorted and with repetitions.
+/// Returns the terms of a text and of the already hashed `words`, sorted and with repetitions.
 pub(super) fn terms(text: &str, words: &[u32]) -> Vec<u32> {
     let stemmer = Stemmer::create(Algorithm::English);
     let mut terms: Vec<u32> = words.iter().map(|word| word & !GRAM).collect();
@@ -59,7 +60,7 @@ pub(super) fn terms(text: &str, words: &[u32]) -> Vec<u32> {
     terms
 }
 
-/// Returns the distinct words of a task with its stop words, sorted; none if the task is long.
+/// Returns the sorted, distinct words of a task, including stop words. Returns nothing for a long task.
 pub(super) fn of_short_task(task: &str) -> Vec<u32> {
     if task.len() > SHORT_TASK_BYTES_MAX {
         return Vec::new();
@@ -74,7 +75,7 @@ pub(super) fn of_short_task(task: &str) -> Vec<u32> {
     words
 }
 
-/// Returns whether one of those words is a stop word.
+/// Returns whether a word from [`of_short_task`] is a stop word.
 pub(super) const fn is_stop_word(word: u32) -> bool {
     word & GRAM != 0
 }
@@ -102,13 +103,13 @@ fn grams(text: &str, length: usize) -> impl Iterator<Item = u32> {
         .map(|(start, end)| hash(&text[start..end]))
 }
 
-/// FNV-1a.
+/// Hashes a text with FNV-1a, folded to 32 bits.
 pub(super) fn hash(text: &str) -> u32 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     fold(text.bytes().fold(0xcbf2_9ce4_8422_2325, step))
 }
 
-/// The upper half of the product with a large odd number: every bit of the hash has a say in it.
+/// Folds a hash to 32 bits by multiplicative hashing, so that every input bit affects the result.
 const fn fold(hash: u64) -> u32 {
     let [.., a, b, c, d] = (hash ^ (hash >> 32))
         .wrapping_mul(0x9e37_79b9_7f4a_7c15)

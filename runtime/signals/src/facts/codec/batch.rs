@@ -1,7 +1,7 @@
-//! Batches: many facts in one message, with what they have in common said once.
+//! Batches: many facts in one message, with dictionary encoding of their shared values.
 //!
-//! Places instead of ids: a writer, scope, bundle or signal that several facts of a batch share stands once at its
-//! front. A writer that both ends know already is a place in their common list of origins, [`Packer::new`].
+//! Each writer, scope, bundle and signal appears once in the header, and facts refer to it by index. A writer that both
+//! ends already know is encoded as an index into their common list of origins; see [`Packer::new`].
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -13,21 +13,21 @@ use super::bytes::{ByteReader, put_count, put_number, put_origin, put_signed, pu
 use super::{Flaw, VERSION, VERSION_END, checks, kind, values};
 use crate::facts::fact::{Alias, CellKey, Fact, ScopeId, Stamp, Tomb, is_other_kind};
 
-/// Most entries of one list at the front of a batch.
+/// Maximum number of entries in one of the header's lists.
 const PLACES_MAX: usize = 65_536;
 
-/// What a batch held.
+/// A decoded batch.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Batch {
-    /// Facts that decode and can be.
+    /// The facts that were decoded and are valid.
     pub facts: Vec<Fact>,
-    /// The place of each of them among all values: what was not taken has one, too.
+    /// The position of each fact among all values of the batch, including the rejected ones.
     pub places: Vec<usize>,
-    /// What was wrong with each value that was not taken.
+    /// The error for each rejected value.
     pub flaws: Vec<Flaw>,
 }
 
-/// Things that are said once and named by their place afterwards.
+/// A dictionary that assigns consecutive indexes to distinct values.
 #[derive(Debug, Clone)]
 struct Places<T> {
     by_thing: HashMap<T, usize>,
@@ -52,13 +52,13 @@ impl<T: Copy + Eq + Hash> Places<T> {
     }
 }
 
-/// Writes a batch, fact by fact, and knows how long it has become.
+/// Encodes a batch fact by fact, and tracks its size.
 #[derive(Debug, Clone)]
 pub struct Packer<'a> {
     common: &'a [Origin],
     base: Option<u64>,
     writers: Places<(Origin, u32)>,
-    /// The first write of each writer; the others are written as distances from it.
+    /// The first sequence number of each writer. The others are encoded as offsets from it.
     first: Vec<u64>,
     scopes: Places<ScopeId>,
     bundles: Places<BundleClass>,
@@ -69,7 +69,7 @@ pub struct Packer<'a> {
 }
 
 impl<'a> Packer<'a> {
-    /// Begins a batch. `common` is a sorted list of origins that the reader holds, too; it may be empty.
+    /// Starts a batch. `common` is a sorted list of origins that the reader also has. It may be empty.
     pub fn new(common: &'a [Origin]) -> Self {
         Self {
             common,
@@ -85,12 +85,12 @@ impl<'a> Packer<'a> {
         }
     }
 
-    /// Facts so far.
+    /// Returns the number of facts so far.
     pub const fn count(&self) -> usize {
         self.count
     }
 
-    /// Bytes of the batch so far, at most a few too many.
+    /// Returns the size of the batch so far in bytes, possibly overestimated by a few.
     pub fn len(&self) -> usize {
         24 + self.values.len()
             + self.writers.listed.len() * 32
@@ -99,17 +99,15 @@ impl<'a> Packer<'a> {
             + self.signals.listed.len() * 16
     }
 
-    /// Bytes of the values alone, before they are compressed.
+    /// Returns the size of the values alone in bytes, before compression.
     pub const fn values_len(&self) -> usize {
         self.values.len()
     }
 
-    /// Whether nothing was written yet.
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Adds a fact.
     pub fn push(&mut self, fact: &Fact) {
         let origin = fact.origin();
         let stamp = fact.stamp();
@@ -177,7 +175,7 @@ impl<'a> Packer<'a> {
         }
     }
 
-    /// The batch.
+    /// Returns the encoded batch.
     pub fn finish(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.len());
         out.push(VERSION);
@@ -210,7 +208,7 @@ impl<'a> Packer<'a> {
     }
 }
 
-/// The lists at the front of a batch.
+/// The header of a batch: its base time and its dictionaries.
 struct Front {
     base: u64,
     writers: Vec<(Origin, u32, u64)>,
@@ -219,8 +217,8 @@ struct Front {
     signals: Vec<SignalId>,
 }
 
-/// Reads a batch. `Err` where not even its front can be read; otherwise every good value is taken, whatever the
-/// others are. `common` is the list of origins that its writer was given.
+/// Decodes a batch. Fails only if the header is unreadable. Otherwise returns every valid value, and an error for each
+/// invalid one. `common` must be the list of origins that the encoder was given.
 pub fn unpack(bytes: &[u8], common: &[Origin]) -> Result<Batch, Flaw> {
     let (version, rest) = bytes.split_first().ok_or(Flaw::Cut)?;
     if *version >= VERSION_END {
@@ -231,7 +229,7 @@ pub fn unpack(bytes: &[u8], common: &[Origin]) -> Result<Batch, Flaw> {
     let mut batch = Batch::default();
     while !from.is_empty() {
         let Some((kind, body)) = frame(&mut from) else {
-            // The lengths no longer fit: nothing after this place can be told apart.
+            // The framing is broken, so no later value can be located.
             batch.flaws.push(Flaw::Cut);
             break;
         };
@@ -285,7 +283,7 @@ fn place<T: Copy>(from: &mut ByteReader<'_>, list: &[T]) -> Result<T, Flaw> {
     list.get(place).copied().ok_or(Flaw::Damaged)
 }
 
-/// One value.
+/// Decodes and validates one value.
 fn value(kind: u8, mut from: ByteReader<'_>, front: &Front) -> Result<Fact, Flaw> {
     let (origin, inc, first) = place(&mut from, &front.writers)?;
     let seq = first.wrapping_add(from.signed()?.cast_unsigned());

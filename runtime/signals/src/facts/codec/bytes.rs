@@ -1,23 +1,24 @@
-//! Reading and writing of the few shapes that the format is made of: whole numbers, ids and texts.
+//! The primitives of the binary format: integers, IDs and strings.
 //!
-//! A number takes seven bits per byte, the low ones first; signed numbers are folded first, so that small ones of
-//! either sign stay short. A tenant takes 16 bytes, or the 4 that programs before [`super::WIDE`] wrote. A reader never allocates before it has seen that the bytes are there. Rejected: a general
-//! serialiser, whose names of fields or of types would weigh more than the numbers.
+//! Integers are LEB128 varints. Signed ones are zigzag-encoded first, so that small values of either sign stay short. A
+//! tenant takes 16 bytes, or 4 in versions before [`super::WIDE`]. A reader never allocates before it has checked that
+//! the input is long enough. A general serializer is not used, because its field or type names would be larger than the
+//! numbers.
 
 use anthill_contracts::knowledge::signal::Origin;
 
 use super::{Flaw, WIDE};
 
-/// What is left of some bytes.
+/// A cursor over encoded bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct ByteReader<'a> {
     rest: &'a [u8],
-    /// Whether tenants take 4 bytes.
+    /// Whether tenant numbers take 4 bytes.
     is_short: bool,
 }
 
 impl<'a> ByteReader<'a> {
-    /// Reads from the start of these bytes.
+    /// Creates a reader for the current format version.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
@@ -25,7 +26,7 @@ impl<'a> ByteReader<'a> {
         }
     }
 
-    /// Reads from the start of these bytes, which a program of this version wrote.
+    /// Creates a reader for bytes that were written in format `version`.
     pub const fn of_version(bytes: &'a [u8], version: u8) -> Self {
         Self {
             rest: bytes,
@@ -33,7 +34,7 @@ impl<'a> ByteReader<'a> {
         }
     }
 
-    /// Reads from the start of bytes that were taken out of these.
+    /// Creates a reader for `bytes` with the same format version as this one.
     #[must_use]
     pub const fn within(&self, bytes: &'a [u8]) -> Self {
         Self {
@@ -42,37 +43,35 @@ impl<'a> ByteReader<'a> {
         }
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     pub const fn left(&self) -> usize {
         self.rest.len()
     }
 
-    /// Whether none is left.
     pub const fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The next `count` bytes.
+    /// Reads the next `count` bytes.
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], Flaw> {
         let (taken, rest) = self.rest.split_at_checked(count).ok_or(Flaw::Cut)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
         let (taken, rest) = self.rest.split_first_chunk::<N>().ok_or(Flaw::Cut)?;
         self.rest = rest;
         Ok(*taken)
     }
 
-    /// The next byte.
     pub fn byte(&mut self) -> Result<u8, Flaw> {
         let [byte] = self.array()?;
         Ok(byte)
     }
 
-    /// A number of at most ten bytes.
+    /// Reads a varint of at most ten bytes.
     pub fn number(&mut self) -> Result<u64, Flaw> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -89,18 +88,19 @@ impl<'a> ByteReader<'a> {
         Err(Flaw::Damaged)
     }
 
-    /// A number that has to fit a smaller type.
+    /// Reads a varint that must fit in `T`.
     pub fn small<T: TryFrom<u64>>(&mut self) -> Result<T, Flaw> {
         T::try_from(self.number()?).map_err(|_| Flaw::Damaged)
     }
 
-    /// A number that may be negative.
+    /// Reads a zigzag-encoded varint.
     pub fn signed(&mut self) -> Result<i64, Flaw> {
         let folded = self.number()?;
         Ok((folded >> 1).cast_signed() ^ -((folded & 1).cast_signed()))
     }
 
-    /// A count of things of at least `size` bytes each: never more than can follow.
+    /// Reads the length of a list whose items take at least `size` bytes each. Fails if it exceeds `most` or the
+    /// remaining input.
     pub fn count(&mut self, size: usize, most: usize) -> Result<usize, Flaw> {
         let count: usize = self.small()?;
         if count > most {
@@ -112,7 +112,7 @@ impl<'a> ByteReader<'a> {
         Ok(count)
     }
 
-    /// The number of a tenant. A short one is taken for what it is; see [`crate::facts::short`].
+    /// Reads a tenant number. A legacy 32-bit number is only zero-extended; see [`crate::facts::short`].
     pub fn tenant(&mut self) -> Result<u128, Flaw> {
         if self.is_short {
             return Ok(u32::from_be_bytes(self.array()?).into());
@@ -120,7 +120,6 @@ impl<'a> ByteReader<'a> {
         Ok(u128::from_be_bytes(self.array()?))
     }
 
-    /// An origin.
     pub fn origin(&mut self) -> Result<Origin, Flaw> {
         Ok(Origin {
             tenant: self.tenant()?,
@@ -128,12 +127,12 @@ impl<'a> ByteReader<'a> {
         })
     }
 
-    /// Bytes that an origin takes.
+    /// Returns the encoded size of an origin.
     pub const fn origin_bytes(&self) -> usize {
         if self.is_short { 4 + 8 } else { 16 + 8 }
     }
 
-    /// A text of at most `most` bytes.
+    /// Reads a length-prefixed string of at most `most` bytes.
     pub fn text(&mut self, most: usize) -> Result<String, Flaw> {
         let count = self.count(1, most)?;
         let bytes = self.take(count)?;
@@ -143,7 +142,7 @@ impl<'a> ByteReader<'a> {
     }
 }
 
-/// Writes a number in seven bits a byte, the lowest first.
+/// Writes a LEB128 varint.
 pub fn put_number(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value.to_le_bytes()[0] | 0x80);
@@ -152,7 +151,7 @@ pub fn put_number(out: &mut Vec<u8>, mut value: u64) {
     out.push(value.to_le_bytes()[0]);
 }
 
-/// Writes a number that may be negative, in zigzag form.
+/// Writes a zigzag-encoded varint.
 pub fn put_signed(out: &mut Vec<u8>, value: i64) {
     put_number(out, (value.cast_unsigned() << 1) ^ (value >> 63).cast_unsigned());
 }
@@ -162,13 +161,13 @@ pub fn put_count(out: &mut Vec<u8>, count: usize) {
     put_number(out, count as u64);
 }
 
-/// Writes an origin, in the order of their numbers.
+/// Writes an origin in big-endian order, so that encoded origins sort numerically.
 pub fn put_origin(out: &mut Vec<u8>, origin: Origin) {
     out.extend_from_slice(&origin.tenant.to_be_bytes());
     out.extend_from_slice(&origin.node.to_be_bytes());
 }
 
-/// Writes a text behind its length.
+/// Writes a length-prefixed string.
 pub fn put_text(out: &mut Vec<u8>, text: &str) {
     put_count(out, text.len());
     out.extend_from_slice(text.as_bytes());

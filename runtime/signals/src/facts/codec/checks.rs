@@ -1,8 +1,8 @@
-//! What no honest writer says: values that decode and yet cannot be.
+//! Validation of decoded facts: rejects values that no honest writer can produce.
 //!
-//! The checks need nothing but the fact itself, so that every node judges alike. Whether an origin's numbers are
-//! likely is the business of trust; here is only what is impossible, and what is larger than anybody may write. For the
-//! same reason the limits are for good, like the contents: what one version took and another refused would divide a fleet.
+//! The checks depend only on the fact itself, so that every node decides alike. They reject only impossible and
+//! oversized values; plausibility is left to trust. For the same reason the limits are permanent, like the encodings: a
+//! fact that one release accepts and another rejects would split the fleet.
 
 use anthill_contracts::knowledge::signal::{SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody};
 
@@ -10,35 +10,36 @@ use super::Flaw;
 use crate::facts::dedup;
 use crate::facts::fact::{Cell, Fact, Other, ScopeCell, Sums, VOTES_MAX, is_other_kind};
 
-/// Most bytes of an action's arguments.
+/// Maximum size of an action's arguments, in bytes.
 const ARGS_BYTES_MAX: usize = 1024;
 
-/// Most bytes of a name: a schema, a value's name in a trigger.
+/// Maximum length of a schema name or of an attribute name in a trigger, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 64;
 
-/// Most bytes of a value in a trigger, and of a source.
+/// Maximum length of a source or of an attribute value in a trigger, in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 256;
 
-/// Most values that a trigger requires, most terms, and most parents of a signal.
+/// Maximum number of attributes that a trigger requires.
 pub(crate) const REQUIRE_MAX: usize = 8;
-/// See [`REQUIRE_MAX`].
+/// Maximum number of terms in a trigger.
 pub(crate) const TERMS_MAX: usize = 16;
-/// See [`REQUIRE_MAX`].
+/// Maximum number of parents of a signal.
 pub(crate) const PARENTS_MAX: usize = 4;
 
-/// An outcome freed of its judge's known error (at most 20 %) is at most 4/3.
+/// The largest debiased outcome, as a fraction. It is 4/3 at the highest label noise of 20 %.
 const OUTCOME_MAX: (i64, i64) = (4, 3);
 
-/// An advantage is an outcome minus a baseline minus the gains of at most eight others: never beyond this.
+/// The limit on the magnitude of one advantage, which is an outcome minus a baseline minus the gains of at most eight
+/// other signals.
 const ADVANTAGE_MAX: i64 = 16;
 
-/// Sums lose up to a bit each time that they are brought to a later time.
+/// The tolerance for rounding errors. Sums lose up to one bit each time that they are decayed.
 const ROUNDING: i64 = 4096;
 
-/// Milliseconds since 1970 that no clock of this program will show: the year 5138.
+/// The latest valid Unix time, in milliseconds: the year 5138.
 const AT_MAX: u64 = 100_000_000_000_000;
 
-/// Whether a fact can be true.
+/// Checks that a fact's values are possible and within the size limits.
 pub fn check(fact: &Fact) -> Result<(), Flaw> {
     match fact {
         Fact::Signal { signal, .. } => check_signal(signal),
@@ -51,8 +52,8 @@ pub fn check(fact: &Fact) -> Result<(), Flaw> {
     }
 }
 
-/// Its content is not looked at, not even by those who can read it: what one version refused and another carried
-/// would divide the fleet. The reader of a content judges it then.
+/// Checks an extension fact's envelope. Its content is validated only when it is read, even by releases that know the
+/// kind: a fact that one release rejects and another forwards would split the fleet.
 fn check_other(other: &Other) -> Result<(), Flaw> {
     if !is_other_kind(other.kind) {
         return Err(Flaw::Damaged);
@@ -63,7 +64,7 @@ fn check_other(other: &Other) -> Result<(), Flaw> {
     check_time(other.at)
 }
 
-/// Whether what a signal says, and each of its lists, is as short as it has to be.
+/// Whether a signal's body and lists are within their size limits.
 pub(crate) fn is_short(signal: &Signal) -> bool {
     let body_fits = match &signal.body {
         SignalBody::Text { text } => text.len() <= SIGNAL_TEXT_BYTES_MAX,

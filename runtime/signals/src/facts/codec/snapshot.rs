@@ -1,8 +1,8 @@
-//! Snapshots: all facts of a replica, or those after some versions, as one file that knows whether it is whole.
+//! Snapshot files: all facts of a replica, or the facts after given versions, with a checksum.
 //!
-//! Batches of bounded size one after another, and a hash over everything at the end; a snapshot that was cut or
-//! changed by a single bit is refused whole, before anything of it is merged. The hash is no signature: who brings
-//! a snapshot is believed as far as its file is.
+//! A snapshot is a sequence of size-limited batches, followed by a hash of everything before it. A truncated or
+//! modified snapshot is rejected as a whole, before any of it is merged. The hash is not a signature, so a snapshot is
+//! only as trustworthy as the source of the file.
 
 use anthill_contracts::codes::{self, Code};
 
@@ -11,25 +11,25 @@ use super::bytes::ByteReader;
 use super::{Flaw, VERSION, VERSION_END};
 use crate::facts::fact::Fact;
 
-/// How every snapshot begins.
+/// The first bytes of every snapshot.
 pub const SNAPSHOT_MAGIC: &[u8] = b"ANTHILLK";
 
-/// A batch is closed when it has grown to this.
+/// The size at which a batch is closed.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// Why a snapshot was refused.
+/// The reason why a snapshot was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// It does not begin like one.
+    /// The data does not have a snapshot's header.
     #[error("invalid snapshot: expected a file written by `anthill knowledge export`")]
     NotOne,
-    /// A program with another frame wrote it.
+    /// A newer release wrote it in an incompatible format.
     #[error("unsupported snapshot format version {version}: a newer version of anthill is required")]
     Newer {
-        /// Its version.
+        /// The snapshot's format version.
         version: u8,
     },
-    /// It is not as it was written: it was cut, or changed.
+    /// It was truncated or modified.
     #[error("the snapshot is corrupt: its content does not match its checksum")]
     Damaged,
 }
@@ -44,7 +44,7 @@ impl SnapshotError {
     }
 }
 
-/// These facts as a snapshot.
+/// Encodes facts as a snapshot.
 pub fn snapshot_of<'a>(facts: impl IntoIterator<Item = &'a Fact>) -> Vec<u8> {
     let mut out = SNAPSHOT_MAGIC.to_vec();
     out.push(VERSION);
@@ -78,12 +78,12 @@ fn put_batch(out: &mut Vec<u8>, packer: Packer<'_>) {
     out.extend_from_slice(&batch);
 }
 
-/// The facts of a snapshot.
+/// Decodes a snapshot, skipping invalid facts.
 pub fn read_snapshot(bytes: &[u8]) -> Result<Vec<Fact>, SnapshotError> {
     open_snapshot(bytes).map(|batch| batch.facts)
 }
 
-/// The facts of a snapshot, and what of it was not taken.
+/// Decodes a snapshot, returning its valid facts and the errors for the others.
 pub fn open_snapshot(bytes: &[u8]) -> Result<Batch, SnapshotError> {
     let Some((content, hash)) = bytes.split_last_chunk::<32>() else {
         return Err(SnapshotError::NotOne);

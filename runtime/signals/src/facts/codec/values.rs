@@ -1,7 +1,7 @@
-//! The contents of facts: everything of a fact but who wrote it, when in its order, and under which key it lies.
+//! The encoding of fact contents: everything except the origin, the stamp and the key.
 //!
-//! Fields come in a fixed order, and the contents of the kinds that are known are what they are for good: a byte more at
-//! the end, or a choice that is not among these, is damage to every version alike.
+//! Fields have a fixed order, and the encodings of the built-in kinds are frozen. Every release treats a trailing byte
+//! or an unknown variant as corruption.
 
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::{
@@ -15,10 +15,10 @@ use crate::facts::fact::{
     Cell, OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, ScopeCell, Stamp, Sums, Target, VOTES_MAX, Why,
 };
 
-/// No text of a signal is longer, whatever it is for; the exact limits are looked at afterwards.
+/// The decoding limit for any string in a signal. The exact limits are checked afterwards.
 const TEXT_BYTES_MAX: usize = 4096;
 
-/// No list of a signal is longer.
+/// The decoding limit for any list in a signal.
 const LIST_MAX: usize = 64;
 
 pub(super) fn put_bundle(out: &mut Vec<u8>, bundle: BundleClass) {
@@ -51,7 +51,7 @@ fn sums(from: &mut ByteReader<'_>) -> Result<Sums, Flaw> {
     })
 }
 
-/// Times are written as what has passed since `base`, which may be later.
+/// Writes a time as a signed offset from `base`.
 fn put_time(out: &mut Vec<u8>, at: u64, base: u64) {
     put_signed(out, at.wrapping_sub(base).cast_signed());
 }
@@ -116,7 +116,7 @@ pub(super) fn scope_cell(from: &mut ByteReader<'_>, stamp: Stamp, base: u64) -> 
     Ok(cell)
 }
 
-/// Everything of a signal but its id and its author.
+/// Writes a signal without its ID and its author.
 pub(super) fn put_signal(out: &mut Vec<u8>, signal: &Signal) {
     put_text(out, signal.scope.as_str());
     out.push(match signal.polarity {
@@ -268,7 +268,7 @@ pub(super) fn why(from: &mut ByteReader<'_>) -> Result<Why, Flaw> {
     })
 }
 
-/// What a fact of a kind of its own is about.
+/// Writes the optional signal that an extension fact is about.
 pub(super) fn put_about(out: &mut Vec<u8>, about: Option<SignalId>) {
     match about {
         None => out.push(0),
@@ -297,7 +297,7 @@ pub(super) fn bytes(from: &mut ByteReader<'_>, most: usize) -> Result<Vec<u8>, F
     from.take(count).map(<[u8]>::to_vec)
 }
 
-/// Everything of a fact of a kind of its own but the kind.
+/// Writes an extension fact without its kind.
 pub(super) fn put_other(out: &mut Vec<u8>, other: &Other) {
     put_number(out, other.at);
     put_about(out, other.about);

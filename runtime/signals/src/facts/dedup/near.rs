@@ -1,13 +1,13 @@
-//! Near duplicates: lessons of which one only adds a few plain words to the other.
+//! Near-duplicate detection: two lessons are near duplicates if one only adds a few neutral words to the other.
 //!
-//! A replaced word, another case or other punctuation may be a correction (`billing` for `legal`, `-D` for `-d`), so such lessons
-//! are never duplicates. Neither are those where the added word is a negation, a direction, a number or a name.
+//! A replaced word, a different case or different punctuation may be a correction (`billing` for `legal`, `-D` for
+//! `-d`), so such lessons are never duplicates. Nor are they if an added word is a negation, a direction, a number or a
+//! name.
 
 use anthill_contracts::knowledge::signal::Signal;
 
 const ARTICLES: [&str; 3] = ["a", "an", "the"];
 
-/// Words that deny.
 const NEGATIONS: &[&str] = &[
     "not", "no", "never", "none", "nothing", "nobody", "nor", "neither", "without", "avoid", "cannot",
     "cant", "dont", "doesnt", "didnt", "isnt", "arent", "wasnt", "wont", "shouldnt", "mustnt", "couldnt",
@@ -15,7 +15,7 @@ const NEGATIONS: &[&str] = &[
     "nie", "ohne",
 ];
 
-/// Words that say in which direction; two texts that differ in one of them say different things.
+/// Words that express a direction or an opposite. Texts that differ in one of them have different meanings.
 const DIRECTIONS: &[&str] = &[
     "before",
     "after",
@@ -91,7 +91,7 @@ const DIRECTIONS: &[&str] = &[
     "output",
 ];
 
-/// Returns whether two lessons say the same.
+/// Returns whether two lessons are near duplicates.
 pub fn says_the_same(a: &Signal, b: &Signal) -> bool {
     let mut texts = [a, b].map(|signal| words(signal.body.text().unwrap_or_default()));
     texts.sort_by_key(Vec::len);

@@ -1,10 +1,10 @@
-//! Facts of kinds that this program does not know, in the one form that all later kinds have.
+//! Extension facts: one generic form for every kind of fact that is not built in.
 //!
-//! A program carries what it cannot read: it merges such facts by stamp like all others, keeps them, passes them on, lets
-//! them fade, and drops them with what they are about. For that it needs of each no more than stands here, so the form
-//! is for good, and a later program that knows a kind reads its content and nothing else anew. Rejected: passing over what
-//! is unknown, with which a newer node behind an older one misses it, and new fields in known kinds, which an older node
-//! would pass on without them, under a stamp that then stands for two values.
+//! A release handles kinds that it cannot read like any other fact: it merges them by stamp, stores, forwards and
+//! expires them, and drops them with their signal. That needs only the fields defined here, so the form is permanent,
+//! and a release that knows a kind adds only the decoding of its content. Unknown facts are not skipped, because a
+//! newer node that receives facts through an older one would miss them. Known kinds get no new fields, because an older
+//! node would forward the fact without them, and one stamp would then have two values.
 
 use std::fmt;
 
@@ -14,16 +14,16 @@ use serde::{Deserialize, Serialize};
 use super::is_past;
 use crate::params::Params;
 
-/// Most bytes of a key.
+/// Maximum size of an extension fact's key, in bytes.
 pub const OTHER_KEY_BYTES_MAX: usize = 64;
 
-/// Most bytes of a content.
+/// Maximum size of an extension fact's content, in bytes.
 pub const OTHER_CONTENT_BYTES_MAX: usize = 4_096;
 
-/// The least of the kinds that have this form.
+/// The first extension kind.
 const KIND_FIRST: u8 = 7;
 
-/// The largest of them: rows that are no facts begin with the number after it.
+/// The last extension kind. The next byte value prefixes the rows that are not facts.
 const KIND_LAST: u8 = 254;
 
 /// Kinds with this bit are evidence.
@@ -35,30 +35,29 @@ pub const PIN_KIND: u8 = 144;
 /// The kind of the tallies of scored runs, which are evidence too.
 pub const TALLY_KIND: u8 = 176;
 
-/// A fact of a kind of its own.
+/// An extension fact: opaque content in an envelope that every release can merge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Other {
-    /// Its kind, from 7 to 254. Kinds from 128 on are evidence, which never leaves its tenant.
+    /// The kind, from 7 to 254. Kinds from 128 on are evidence, which never leaves its tenant.
     pub kind: u8,
-    /// The time that it speaks of and fades by, in milliseconds since 1970. A later value never has an earlier one.
+    /// The Unix time from which the fact expires, in milliseconds. It never decreases between values of one entry.
     pub at: u64,
-    /// The signal that it is about, where it is about one: it goes where that may go, and with its erasure.
+    /// The signal that the fact is about, if any. The fact has that signal's visibility, and is erased with it.
     pub about: Option<SignalId>,
-    /// Names it among facts of its kind about that signal; at most [`OTHER_KEY_BYTES_MAX`].
+    /// Identifies the fact among facts of the same kind and signal. At most [`OTHER_KEY_BYTES_MAX`] bytes.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
-    /// What it says to those who know its kind; at most [`OTHER_CONTENT_BYTES_MAX`].
+    /// The payload, whose encoding depends on the kind. At most [`OTHER_CONTENT_BYTES_MAX`] bytes.
     #[serde(with = "serde_bytes")]
     pub content: Vec<u8>,
 }
 
-/// The name of a fact of a kind of its own: the kind, and a hash of what it is about and of its key.
+/// The ID of an extension fact: its kind, and a hash of its signal and its key.
 ///
-/// The signal is a part of the name, as it is of a cell's: what an erasure covers of an entry must not change with its
-/// values, or who missed the last one would give back one before it.
+/// The signal is part of the ID, as it is of a cell's key. Whether an erasure covers an entry must not depend on its
+/// value, or a node that missed the latest value would bring back an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OtherId {
-    /// The kind.
     pub kind: u8,
     /// The first half of a BLAKE3 hash.
     pub hash: [u8; 16],
@@ -70,13 +69,12 @@ impl fmt::Debug for OtherId {
     }
 }
 
-/// Whether a kind has this form.
+/// Whether a kind is an extension kind.
 pub(crate) const fn is_other_kind(kind: u8) -> bool {
     KIND_FIRST <= kind && kind <= KIND_LAST
 }
 
 impl Other {
-    /// Its name.
     pub fn id(&self) -> OtherId {
         let mut hasher = blake3::Hasher::new();
         match &self.about {
@@ -97,21 +95,21 @@ impl Other {
         self.kind & EVIDENCE_BIT != 0
     }
 
-    /// Whether it has this form and is no larger than anybody may write.
+    /// Whether the kind is an extension kind, and the key and the content are within their limits.
     pub const fn is_sound(&self) -> bool {
         is_other_kind(self.kind)
             && self.key.len() <= OTHER_KEY_BYTES_MAX
             && self.content.len() <= OTHER_CONTENT_BYTES_MAX
     }
 
-    /// Whether it has faded: everybody drops it, by age alone and as evidence is dropped.
+    /// Whether the fact has expired. As with evidence, this depends only on its age, and every node then drops it.
     pub const fn is_faded(&self, now: u64, params: &Params) -> bool {
         is_past(now.saturating_sub(self.at), params)
     }
 }
 
 impl OtherId {
-    /// Whether what has this name is evidence.
+    /// Whether the fact with this ID is evidence.
     pub const fn is_evidence(self) -> bool {
         self.kind & EVIDENCE_BIT != 0
     }

@@ -1,4 +1,4 @@
-//! Recognizes keys by their own shape: a well-known prefix, hexadecimal digits or random characters.
+//! Recognizes secret keys by their shape: a well-known prefix, hexadecimal digits or random characters.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -18,13 +18,13 @@ static PREFIX: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
-/// Fewest hexadecimal digits that identify something: half a UUID.
+/// Minimum number of hexadecimal digits for an identifier: half a UUID.
 const HEX_MIN: usize = 16;
 
-/// Fewest bytes that count as a key because they look random.
+/// Minimum length for random-looking text to count as a key.
 const RANDOM_MIN: usize = 24;
 
-/// Length from which a run of letters and digits is unusual in a name.
+/// The length at which a run of letters and digits is unusual in a name.
 const RUN_MIN: usize = 12;
 
 /// Locates Base64. Paths and assignments share its alphabet, so they are left to [`word`], which masks only their random parts.

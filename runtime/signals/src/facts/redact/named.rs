@@ -13,7 +13,7 @@ pub(super) const NAME: &str = r"(?xi-u) [\w-]*
     (?: pass(?:word|wd|phrase) | pwd | secret | token | (?:api|access|secret|private)[_\ -]?key
       | auth(?:orization)? | bearer | credentials? | session | cookie ) \b";
 
-/// The text between a name and its value.
+/// The separator between a name and its value.
 static JOINT: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r#"(?x) ^
@@ -39,16 +39,16 @@ static TECHNICAL: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
-/// Keywords, types, and the words that names of variables end in.
+/// Keywords, types, and common last words of variable names.
 const CODE_WORDS: &str = "any arg auth await bearer bool boolean buffer bytes config cookie credential credentials creds data \
     env false field hash hashed header here id input int jwt key new nil none null number object optional param pass passphrase \
     passwd password placeholder pw pwd redacted required response result secret self session str string text tok token true \
     type undefined unknown val value var varchar";
 
-/// Most bytes before a name that are searched for an open bracket.
+/// Maximum number of bytes before a name that are searched for an open bracket.
 const CONTEXT_BYTES: usize = 256;
 
-/// How a value is attached to its name.
+/// The syntax that attaches a value to its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Syntax {
     /// `password is x`
@@ -111,7 +111,7 @@ pub(super) fn value(name: &Candidate<'_>) -> Option<Range<usize>> {
     is_secret.then_some(start..start + value.len())
 }
 
-/// Returns whether a value is substituted by a shell, a template engine or the reader.
+/// Returns whether a value is a placeholder that a shell, a template engine or the reader substitutes.
 pub(super) fn is_template(value: &str) -> bool {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         compile(r"^\\?(?:[$#%]?[{(<\[]|\$(?:[A-Z_][A-Z0-9_]*|[A-Za-z_:.]+|[0-9])$|%[A-Za-z_]+%?$|[xX*.…]+$)")
@@ -157,7 +157,7 @@ fn is_code(value: &str, syntax: Syntax) -> bool {
     }
 }
 
-/// Returns whether a value has digits, symbols or capitals where words and names have none.
+/// Returns whether a value has digits, symbols or capitals in positions that are unusual for words and names.
 fn looks_secret(value: &str) -> bool {
     let is_location =
         (value.contains("://") || value.starts_with(['/', '.', '~', '-'])) && reads_as_words(value);
@@ -204,7 +204,7 @@ fn is_setting(name: &Candidate<'_>) -> bool {
         || name.before.ends_with(['?', '&', ';'])
 }
 
-/// Returns whether a text ends inside the brackets of a call or an object, and not in a string there.
+/// Returns whether a text ends inside the brackets of a call or an object, and not inside a string.
 fn is_in_brackets(text: &str) -> bool {
     let text = &text[text.floor_char_boundary(text.len().saturating_sub(CONTEXT_BYTES))..];
     let mut depth = 0_usize;

@@ -16,17 +16,17 @@ pub(super) const LONG: &str = r"(?x)
     | (?:\([0-9]{3}\)|[0-9]{3}) \p{Zs}[0-9]{2,3} [\p{Zs}-][0-9]{4,}          # A national one.
     | \+?\d+ (?:[.-]\d+)*";
 
-/// A shorter number after a word that says what it is.
+/// A shorter number that follows a label such as "account" or "PIN".
 pub(super) const LABELLED: &str = r#"(?xi-u) \b
     (?: (?:account|acct|a/c|card|routing|sort[\ _-]?code) (?:[\ _-]?(?:number|num|no\.?))? (?:\ is)? [\ :=\#"']* \d(?:[\ -]?\d){5,}
       | (?:cvv|cvc|security\ code) (?:\ is)? [\ :="']* \d{3,4}
       | pin (?:\ code|\ number)? (?:\ is)? [\ :="']* \d{4,8}
     ) \b"#;
 
-/// Fewest digits of a number that identifies a person without a label.
+/// Minimum number of digits for an unlabelled number to identify a person.
 const DIGITS_MIN: usize = 9;
 
-/// Fewest digits of a card number.
+/// Minimum number of digits in a card number.
 const CARD_DIGITS_MIN: usize = 13;
 
 pub(super) fn iban(found: &Candidate<'_>) -> Option<Range<usize>> {

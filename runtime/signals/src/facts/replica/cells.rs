@@ -1,7 +1,7 @@
-//! The evidence of signals, packed: 64 bytes a cell, beside others of the same key.
+//! Compact storage for evidence cells: 64 bytes each, grouped by key.
 //!
-//! Most of a replica is cells, so their key is kept once for all origins and an origin is a number of four bytes. The
-//! choice rejected was one map over (key, origin), which pays for the key with every origin.
+//! Cells make up most of a replica, so a key is stored once for all its origins, and an origin is a four-byte number. A
+//! single map over (key, origin) would repeat the key for every origin.
 
 use std::collections::HashMap;
 
@@ -12,21 +12,21 @@ use super::log::{Item, Logs, node_share};
 use super::shared::{SharedMap, SharedVec};
 use crate::facts::fact::{Cell, CellKey, Stamp, Sums};
 
-/// Most origins whose evidence of one key is kept.
+/// Maximum number of origins with evidence at one key.
 pub const ORIGINS_PER_KEY_MAX: usize = 4_096;
 
 /// Milliseconds are packed into 48 bits: enough until the year 10 889.
 const AT_MAX: u64 = (1 << 48) - 1;
 
-/// A cell as it lies in memory.
+/// The in-memory form of a cell.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Packed {
     seq: u64,
     slow_adv: i64,
     fast_adv: i64,
-    /// Time, regime and harm.
+    /// The time in 48 bits, followed by the regime and the harm count.
     when: u64,
-    /// The stream's number in 24 bits, and the era.
+    /// The stream's number in 24 bits, followed by the era.
     place: u32,
     total: u32,
     slow: [u32; 2],
@@ -78,26 +78,26 @@ impl Packed {
     }
 }
 
-/// The evidence at one key, in order of origins.
+/// The cells of one key, sorted by origin.
 #[derive(Debug, Clone)]
 struct Slot {
     key: CellKey,
     cells: Vec<Packed>,
-    /// The number of each cell's stream once more: to look for one here touches a few lines of memory, not one a cell.
+    /// A copy of each cell's stream number. Searching it touches a few cache lines instead of one per cell.
     streams: Vec<u32>,
 }
 
-/// Where in a slot an origin's cell lies, or where it would.
+/// The index of an origin's cell in a slot, or the index at which to insert it.
 pub(super) type Place = Result<usize, usize>;
 
-/// All the evidence.
+/// The evidence cells of all signals.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cells {
-    /// Speeds up `by_signal`. Empty in a copy for reports.
+    /// A faster lookup than `by_signal`. Empty in a copy for reports.
     index: HashMap<CellKey, u32>,
     slots: SharedVec<Slot>,
     free: Vec<u32>,
-    /// One set of pairs: a list for each signal would be an allocation for each.
+    /// The (signal, slot) pairs in one set, which avoids an allocation per signal.
     by_signal: SharedMap<(SignalId, u32)>,
     count: usize,
 }
@@ -113,13 +113,13 @@ impl Cells {
         }
     }
 
-    /// Every key, in no order.
+    /// Returns every key, in arbitrary order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &CellKey> {
         let filled = self.slots.iter().filter(|slot| !slot.cells.is_empty());
         filled.map(|slot| &slot.key)
     }
 
-    /// Keys of a signal, in order.
+    /// Returns the keys of a signal, sorted.
     pub(super) fn keys_of(&self, signal: SignalId) -> Vec<CellKey> {
         let slots = self.slots_of(signal);
         let mut keys: Vec<CellKey> = slots.map(|slot| self.slots[slot as usize].key).collect();
@@ -127,12 +127,12 @@ impl Cells {
         keys
     }
 
-    /// How many cells there are.
+    /// Returns the number of cells.
     pub(super) const fn len(&self) -> usize {
         self.count
     }
 
-    /// The slot of a key.
+    /// Returns the slot of a key.
     pub(super) fn slot(&self, key: &CellKey) -> Option<u32> {
         if self.index.is_empty() {
             return self.slots_of(key.signal).find(|slot| self.key_of(*slot) == key);
@@ -140,7 +140,7 @@ impl Cells {
         self.index.get(key).copied()
     }
 
-    /// The key and the cells of a slot, by origin.
+    /// Returns the cells of a slot, in origin order.
     pub(super) fn in_slot<'a>(
         &'a self,
         slot: Option<u32>,
@@ -153,19 +153,18 @@ impl Cells {
         })
     }
 
-    /// The key of a slot.
     pub(super) fn key_of(&self, slot: u32) -> &CellKey {
         &self.slots[slot as usize].key
     }
 
-    /// One origin's cell in a slot.
+    /// Returns one origin's cell in a slot.
     pub(super) fn get(&self, slot: u32, origin: Origin, logs: &Logs) -> Option<Cell> {
         let cells = &self.slots[slot as usize].cells;
         let place = Self::search(cells, origin, logs).ok()?;
         Some(cells[place].unpack(logs.at(cells[place].stream()).stream.inc))
     }
 
-    /// Where in a slot the cell of a stream's origin lies; it may be of an earlier stream.
+    /// Finds the cell of a stream's origin in a slot. The cell may belong to another incarnation of that origin.
     pub(super) fn place(&self, slot: u32, stream: u32, logs: &Logs) -> Place {
         let held = &self.slots[slot as usize];
         match held.streams.iter().position(|number| *number == stream) {
@@ -174,7 +173,7 @@ impl Cells {
         }
     }
 
-    /// The cell at a place of a slot.
+    /// Returns the cell at an index of a slot.
     pub(super) fn at(&self, slot: u32, place: usize, logs: &Logs) -> Cell {
         let packed = &self.slots[slot as usize].cells[place];
         packed.unpack(logs.at(packed.stream()).stream.inc)
@@ -184,7 +183,7 @@ impl Cells {
         cells.binary_search_by(|packed| logs.at(packed.stream()).stream.origin.cmp(&origin))
     }
 
-    /// The slot of a key, made where there is none.
+    /// Returns the slot of a key, allocating one if necessary.
     pub(super) fn open(&mut self, key: CellKey) -> u32 {
         if let Some(slot) = self.index.get(&key) {
             return *slot;
@@ -203,7 +202,7 @@ impl Cells {
         slot
     }
 
-    /// Puts a cell where [`Cells::place`] has found that it belongs; false where the key has too many origins.
+    /// Stores a cell at the position that [`Cells::place`] returned. Returns `false` if the key has too many origins.
     pub(super) fn put(&mut self, slot: u32, place: Place, stream: u32, cell: &Cell) -> bool {
         let Slot { cells, streams, .. } = &mut self.slots[slot as usize];
         let packed = Packed::new(stream, cell);
@@ -215,7 +214,7 @@ impl Cells {
             Err(_) if cells.len() >= ORIGINS_PER_KEY_MAX => return false,
             Err(place) => {
                 if cells.len() == cells.capacity() {
-                    // By an eighth, not by half: most of the memory of a replica is here.
+                    // Grow by only an eighth, because these vectors are most of a replica's memory.
                     cells.reserve_exact(cells.len() / 8 + 1);
                     streams.reserve_exact(cells.len() / 8 + 1);
                 }
@@ -227,7 +226,7 @@ impl Cells {
         true
     }
 
-    /// Drops the cells of a slot that `drops` names, and the slot with the last of them. Answers who was dropped.
+    /// Removes and returns the cells of a slot for which `drops` is true. Frees the slot if it becomes empty.
     pub(super) fn drop_from(
         &mut self,
         slot: u32,
@@ -267,20 +266,20 @@ impl Cells {
         self.index.remove(&key);
     }
 
-    /// Every slot that is in use.
+    /// Returns every slot that is in use.
     pub(super) fn slots(&self) -> Vec<u32> {
         let mut slots: Vec<u32> = self.by_signal.iter().map(|((_, slot), ())| *slot).collect();
         slots.sort_unstable();
         slots
     }
 
-    /// Slots of a signal.
+    /// Returns the slots of a signal.
     pub(super) fn slots_of(&self, signal: SignalId) -> impl Iterator<Item = u32> + '_ {
         let slots = self.by_signal.starting_at((signal, 0));
         slots.map_while(move |((of, slot), ())| (*of == signal).then_some(*slot))
     }
 
-    /// Bytes that they take, spare room and the allocator's own words included.
+    /// Returns the memory used in bytes, including spare capacity and allocator overhead.
     pub(super) fn memory_bytes(&self) -> usize {
         const ALLOCATION: usize = 16;
         let cells: usize = self.slots.iter().map(|slot| slot.cells.capacity()).sum();

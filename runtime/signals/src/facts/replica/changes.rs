@@ -1,4 +1,4 @@
-//! Change tracking for a node that stores the replica and takes snapshots of it, so that neither has to scan all facts.
+//! Change tracking, so that persisting the replica and taking snapshots need no scan of all facts.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::facts::tally::{RunSums, Tally};
 pub(super) struct Changes {
     count: u64,
     removals: u64,
-    /// Facts that were removed and not yet reported; `None` while nobody asks for them.
+    /// The facts removed since the last report, or `None` until tracking has started.
     removed: Option<Vec<Fact>>,
     /// See [`Replica::fingerprint`]; `None` if it must be recomputed.
     fingerprint: Option<u128>,
@@ -31,10 +31,11 @@ impl Replica {
         self.changes.removed.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// Returns a hash of the signals and their numbers of runs; 0 if there is nothing beyond the built-in signals.
+    /// Returns a hash of the signals and their run counts, or 0 if there are only built-in signals.
     ///
-    /// It is a sum over entries, so a new fact updates it in constant time. It seeds random choices and is not collision-resistant.
-    /// Origins, times and decaying sums are left out, so that nodes that learned the same on different days choose alike.
+    /// It is a sum over entries, so a new fact updates it in constant time. It seeds random choices and is not
+    /// collision-resistant. Origins, times and decayed sums are omitted, so that nodes that learned the same on
+    /// different days choose alike.
     pub fn fingerprint(&mut self) -> u128 {
         let sum = self.changes.fingerprint.unwrap_or_else(|| {
             let signals = self.signals.iter().map(|(id, _)| self.signal_term(*id));
@@ -49,7 +50,8 @@ impl Replica {
         *self.changes.fingerprint.insert(sum)
     }
 
-    /// Applies `change`, which may insert this fact and returns whether it did, and tracks the result.
+    /// Runs `change`, which returns whether it inserted `fact`, and updates the counts, the undo log and the
+    /// fingerprint.
     pub(super) fn tracked(&mut self, fact: &Fact, change: impl FnOnce(&mut Self) -> bool) {
         let undo = self.undo_for(fact);
         let before = self.changes.fingerprint.map(|_| self.term(fact.entry()));
@@ -81,7 +83,7 @@ impl Replica {
         }
     }
 
-    /// Returns the part of the fingerprint that depends on an entry.
+    /// Returns an entry's term in the fingerprint sum.
     fn term(&self, entry: Entry) -> u128 {
         match entry {
             Entry::Signal(id, _) => self.signal_term(id),
@@ -94,7 +96,8 @@ impl Replica {
                 let id = SignalId::of_parts(&[key.signal.as_bytes(), &scope, &family, &exact]);
                 odd(id).wrapping_mul(runs.into())
             }
-            // A run that was shown nothing changes no cell, so a recurring task would draw the same lot again.
+            // A run that was shown nothing changes no cell, so a recurring task would otherwise get the same seed
+            // again.
             Entry::Other(id, origin) if id.kind == TALLY_KIND => {
                 let tally = self.other(id, origin).and_then(Tally::read);
                 let runs: u64 = tally
@@ -109,7 +112,7 @@ impl Replica {
     }
 
     fn signal_term(&self, id: SignalId) -> u128 {
-        // An outage is temporary and changes no choice. A second tenant's claim is news to that tenant's jobs.
+        // An outage is temporary and changes no choice. A second tenant's claim is new to that tenant's jobs.
         let claims = self.claims(id).filter(|claim| !claim.body.is_outage());
         let authors = claims
             .map(|claim| claim.author)

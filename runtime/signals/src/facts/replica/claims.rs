@@ -1,4 +1,5 @@
-//! Entries of one name by several origins: of each origin the value with the larger stamp, in order of origins.
+//! Per-origin registers: the values that several origins have written for one subject. Each origin's value with the
+//! larger stamp wins.
 
 use std::sync::Arc;
 
@@ -8,12 +9,12 @@ use serde::Serialize;
 
 use crate::facts::fact::{ScopeCell, Stamp, Tomb};
 
-/// A value with its place in the order of its origin.
+/// A value with a stamp.
 pub(super) trait Stamped: PartialEq {
-    /// The place.
+    /// Returns the value's position among its origin's writes.
     fn stamp(&self) -> Stamp;
 
-    /// Orders two values of one place.
+    /// Returns a content hash, which breaks the tie between two values with the same stamp.
     fn hash(&self) -> [u8; 32];
 }
 
@@ -50,18 +51,18 @@ impl Stamped for ScopeCell {
     }
 }
 
-/// How a value compares with the one that is held.
+/// The result of comparing a value with the stored one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    /// None is held, or an older one with this stamp.
+    /// The value is newer. Holds the stamp of the replaced value, if there was one.
     Newer(Option<Stamp>),
-    /// The same, or older.
+    /// The value is equal or older.
     Known,
-    /// Another value under the same stamp.
+    /// The value differs, but has the same stamp.
     Contradicts,
 }
 
-/// What each origin has written of one thing.
+/// Each origin's value for one subject, sorted by origin.
 #[derive(Debug, Clone)]
 pub(super) struct Claims<T>(Vec<(Origin, T)>);
 
@@ -72,7 +73,7 @@ impl<T> Default for Claims<T> {
 }
 
 impl<T: Stamped> Claims<T> {
-    /// Every claim, in order of origins.
+    /// Returns every claim, in origin order.
     pub(super) fn all(&self) -> &[(Origin, T)] {
         &self.0
     }
@@ -81,7 +82,7 @@ impl<T: Stamped> Claims<T> {
         self.0.binary_search_by_key(&origin, |(of, _)| *of)
     }
 
-    /// One origin's claim.
+    /// Returns one origin's claim.
     pub(super) fn get(&self, origin: Origin) -> Option<&T> {
         self.get_key_value(origin).map(|(_, value)| value)
     }
@@ -91,13 +92,13 @@ impl<T: Stamped> Claims<T> {
         Some(&self.0[self.place(origin).ok()?])
     }
 
-    /// Puts a value in place of its origin's where it is the newer; of two in one place the one with the larger hash.
-    /// Answers how it compares with the one that was held.
+    /// Merges an origin's value: the larger stamp wins, and on equal stamps the larger hash. Returns how the value
+    /// compared with the stored one.
     pub(super) fn settle(&mut self, origin: Origin, value: T) -> Order {
         let held = match self.place(origin) {
             Ok(place) => &mut self.0[place].1,
             Err(place) => {
-                // Most entries have a single claim.
+                // Grow slowly, since entries usually have a single claim.
                 self.0.reserve_exact(self.0.len() / 2 + 1);
                 self.0.insert(place, (origin, value));
                 return Order::Newer(None);
@@ -118,7 +119,6 @@ impl<T: Stamped> Claims<T> {
         Order::Contradicts
     }
 
-    /// Drops one origin's claim.
     pub(super) fn remove(&mut self, origin: Origin) {
         if let Ok(place) = self.place(origin) {
             self.0.remove(place);

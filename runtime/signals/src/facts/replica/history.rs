@@ -1,8 +1,9 @@
-//! Earlier versions of a replica, kept as an undo log: the cost of a version is what has changed since, not what is known.
+//! Earlier versions of a replica, stored as an undo log. A version's cost is proportional to the changes since then,
+//! not to the replica's size.
 //!
-//! While a version is pinned, the first change of each entry records the entry's previous value. Reading at a version takes the
-//! first record from that version on, or the current value if there is none. Removals are not undone: what was erased or revoked
-//! must disappear at once, and what has faded no longer counts.
+//! While a version is pinned, the first change of each entry records the entry's previous value. A read at a version
+//! takes the first record from that version on, or the current value if there is none. Removals are not undone: erased
+//! and revoked facts must disappear at once, and expired ones no longer count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,25 +15,26 @@ use super::{Entry, FIRST_ID, Replica};
 use crate::facts::fact::{Cell, Fact, Other, ScopeCell, ScopeId};
 use crate::facts::replica::notes::SHORTLIST;
 
-/// The thing whose earlier value is recorded. Signals and embeddings are ordered by their scope tree.
+/// The subject of an undo record. Signals and embeddings sort by their scope tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Subject {
     /// One origin's claim of a signal.
     Signal(ScopeId, SignalId, Origin),
-    /// The embedding of a signal.
+    /// The embedding of a document, by its hash.
     Embedding(ScopeId, SignalId),
     /// Any other entry.
     Entry(Entry),
 }
 
-/// The value of a subject before a change. Only evidence and shortlists are overwritten; everything else is either present or absent.
+/// The value of a subject before a change. Only evidence and shortlists are overwritten. Everything else is either
+/// present or absent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Earlier {
     /// The subject did not exist.
     Absent,
-    /// Evidence of a signal.
+    /// Evidence for a signal.
     Cell(Cell),
-    /// Evidence of a scope.
+    /// Evidence for a scope.
     ScopeCell((Origin, ScopeCell)),
     /// A shortlist of conventions.
     Shortlist(Box<Other>),
@@ -41,7 +43,7 @@ pub enum Earlier {
 /// A subject, and the newest version for which its record applies.
 pub type RecordKey = (Subject, u64);
 
-/// The undo log.
+/// The undo log that makes pinned versions of a replica readable.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The number of readers of each version.
@@ -51,12 +53,12 @@ pub struct History {
     /// Records that were added or dropped since [`History::take_unsaved`].
     unsaved: BTreeSet<RecordKey>,
     last_version: u64,
-    /// The version that readings see; `None` for the current one.
+    /// The version that reads see, or `None` for the current state.
     reading: Option<u64>,
 }
 
 impl History {
-    /// Returns an unused number for the current state.
+    /// Returns a new version number for the current state.
     pub const fn new_version(&mut self) -> u64 {
         self.last_version += 1;
         self.last_version
@@ -95,7 +97,7 @@ impl History {
         self.prune(0..u64::MAX);
     }
 
-    /// Returns the records that changed since the last call; `None` for one that was dropped.
+    /// Returns the records that changed since the last call, with `None` for each dropped one.
     pub fn take_unsaved(&mut self) -> Vec<(RecordKey, Option<Earlier>)> {
         let keys = std::mem::take(&mut self.unsaved).into_iter();
         keys.map(|key| (key, self.records.get(&key).cloned())).collect()
@@ -106,14 +108,15 @@ impl History {
         self.records.len()
     }
 
-    /// Records the value that a subject had before a change, unless the pinned versions have a record of it.
+    /// Records a subject's value before a change, unless no pinned version needs it.
     pub fn record(&mut self, subject: Subject, earlier: Earlier) {
         if let Some(newest) = self.unrecorded(subject) {
             self.insert((subject, newest), earlier);
         }
     }
 
-    /// Returns the signals of a tree that have a claim, and those that have an embedding, newer than the version being read.
+    /// Returns a tree's additions since the version being read: the IDs with a newer claim or task document, and the
+    /// documents with a newer embedding.
     pub fn added_to(&self, tree: ScopeId) -> (BTreeSet<SignalId>, BTreeSet<SignalId>) {
         let Some(version) = self.reading else {
             return Default::default();
@@ -138,12 +141,13 @@ impl History {
         )
     }
 
-    /// Makes readings see this version, or the current state. Nothing may be written while a version is selected.
+    /// Makes reads see this version, or the current state for `None`. Nothing may be written while a version is
+    /// selected.
     pub const fn select(&mut self, version: Option<u64>) {
         self.reading = version;
     }
 
-    /// Returns whether readings see an earlier version.
+    /// Returns whether reads see a selected version.
     pub(super) const fn is_selected(&self) -> bool {
         self.reading.is_some()
     }
@@ -167,7 +171,7 @@ impl History {
         }
     }
 
-    /// Returns the newest pinned version if a change of this subject would be lost to it.
+    /// Returns the newest pinned version, if it has no record for this subject yet.
     fn unrecorded(&self, subject: Subject) -> Option<u64> {
         let (newest, _) = self.pins.last_key_value()?;
         self.first(subject, *newest..u64::MAX)
@@ -232,7 +236,7 @@ impl Subject {
 }
 
 impl Earlier {
-    /// Returns the record for an entry that had this value; `None` if changes of such a value are not undone.
+    /// Returns the record for an entry that had this value, or `None` if changes to such values are not undone.
     fn of(value: Option<&Fact>) -> Option<Self> {
         match value {
             None => Some(Self::Absent),
@@ -245,7 +249,6 @@ impl Earlier {
 }
 
 impl Replica {
-    /// Returns the undo log.
     pub const fn history(&self) -> &History {
         &self.history
     }
@@ -255,7 +258,7 @@ impl Replica {
         &mut self.history
     }
 
-    /// Returns the record to make if this fact turns out to change its entry.
+    /// Returns the undo record to add if this fact turns out to change its entry.
     pub(super) fn undo_for(&self, fact: &Fact) -> Option<(Subject, Earlier)> {
         let applies_at_once = matches!(fact, Fact::Tomb { .. })
             || matches!(fact, Fact::Other { other, .. } if other.kind != SHORTLIST);
@@ -267,7 +270,7 @@ impl Replica {
         Some((subject, Earlier::of(self.fact(fact.entry()).as_ref())?))
     }
 
-    /// Makes a version read like a full copy of the facts. Call it for the newest version first.
+    /// Adds the records that make `version` read like the full copy `copy`. Call this for the newest version first.
     pub fn record_copy(&mut self, version: u64, copy: Vec<Fact>) {
         let copy: BTreeMap<Entry, Fact> = copy.into_iter().map(|fact| (fact.entry(), fact)).collect();
         let is_versioned = |fact: &Fact| {

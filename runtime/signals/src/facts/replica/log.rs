@@ -1,53 +1,53 @@
-//! What each incarnation has written, by its count: the order in which others ask for it.
+//! Per-stream logs that index each incarnation's writes by sequence number, the order in which peers request them.
 //!
-//! An item stands for an entry that the replica holds at that count; where the entry is written again, its item moves
-//! to the later count. So a stream is read without gaps by skipping what is no longer there, and an answer costs as much
-//! as it carries. Streams are numbered, and cells name theirs by number.
+//! A log item refers to the entry whose current value has that sequence number. If the entry is overwritten, its item
+//! moves to the new number. A range is thus read by skipping superseded writes, and the cost of a delta is proportional
+//! to its size. Streams are numbered, and cells refer to their stream by number.
 
 use std::collections::{BTreeMap, btree_map};
 
 use super::{Entry, Stream, Versions};
 
-/// Most streams that a replica follows; beyond it facts of unknown origins are refused.
+/// Maximum number of streams in a replica. Beyond it, facts of unknown streams are rejected.
 pub const STREAMS_MAX: usize = 65_536;
 
-/// Streams without a living entry are forgotten only where there are more than this.
+/// Streams without live entries are dropped only if the replica has more streams than this.
 const IDLE_STREAMS_MAX: usize = 4_096;
 
-/// What vouches for a fact, for those who check that its origin has written it: only they understand the bytes.
+/// Evidence that a fact's origin wrote it, such as a signature. The bytes are opaque to this crate.
 pub type Proof = Box<[u8]>;
 
-/// Where an entry lies.
+/// A reference to the storage of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Item {
-    /// In the slot of a key of cells.
+    /// A cell in this slot of the cell table.
     Slot(u32),
-    /// Elsewhere.
+    /// Any other entry.
     Entry(Entry),
 }
 
-/// One stream.
+/// The log of one stream.
 #[derive(Debug, Clone)]
 pub(super) struct Log {
     pub(super) stream: Stream,
-    /// Its number, by which cells name it.
+    /// The number by which cells refer to the stream.
     pub(super) number: u32,
-    /// Everything up to here was taken in.
+    /// The sequence number up to which all writes have been merged.
     pub(super) head: u64,
-    /// When something of it came in last.
+    /// The time of the stream's latest activity.
     pub(super) seen: u64,
-    /// Whether this node's own writer writes it.
+    /// Whether this node writes the stream.
     pub(super) is_own: bool,
-    /// Where that writer has left counts out last: the one before them, and the one behind.
+    /// The sequence numbers before and after the latest gap that the local writer skipped.
     pub(super) leap: (u64, u64),
     cells: BTreeMap<u64, u32>,
     rest: BTreeMap<u64, Entry>,
-    /// What vouches for items, by their counts.
+    /// The proofs of items, by sequence number.
     proofs: BTreeMap<u64, Proof>,
 }
 
 impl Log {
-    /// Items after one count and up to another, oldest first.
+    /// Returns the items with sequence numbers above `after` and up to `upto`, oldest first.
     pub(super) fn between(&self, after: u64, upto: u64) -> impl Iterator<Item = (u64, Item)> + '_ {
         let from = after.saturating_add(1);
         let upto = upto.max(from);
@@ -66,7 +66,7 @@ impl Log {
         })
     }
 
-    /// Moves the head to a count, and on over entries that came before their turn.
+    /// Advances the head to `seq`, and then over any consecutive entries that arrived out of order.
     pub(super) fn come_to(&mut self, seq: u64) {
         self.head = self.head.max(seq);
         while let Some(next) = self.head.checked_add(1) {
@@ -77,12 +77,13 @@ impl Log {
         }
     }
 
-    /// How many entries stand in it.
+    /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.cells.len() + self.rest.len()
     }
 
-    /// Notes an entry. True where another entry stands under this count already: its origin has counted twice.
+    /// Records an entry. Returns `true` if another entry already has this sequence number, which means that the origin
+    /// has used it twice.
     pub(super) fn note(&mut self, seq: u64, item: Item) -> bool {
         match item {
             Item::Slot(slot) => {
@@ -96,7 +97,7 @@ impl Log {
         }
     }
 
-    /// Forgets an entry with what vouches for it, where it is this one that stands under the count.
+    /// Removes an item and its proof, if it is the item at `seq`.
     pub(super) fn forget(&mut self, seq: u64, item: Item) {
         let is_gone = match item {
             Item::Slot(slot) => take_out(&mut self.cells, seq, &slot),
@@ -107,13 +108,12 @@ impl Log {
         }
     }
 
-    /// What vouches for an entry.
+    /// Returns an item's proof, if it is the only item at `seq`.
     pub(super) fn proof(&self, seq: u64, item: Item) -> Option<&Proof> {
         self.proofs.get(&seq).filter(|_| self.stands_alone(seq, item))
     }
 
-    /// Keeps what vouches for an entry, as long as the entry; false where it is not this one alone that stands under the
-    /// count.
+    /// Stores an item's proof for as long as the item. Returns `false` unless it is the only item at `seq`.
     pub(super) fn keep_proof(&mut self, seq: u64, item: Item, proof: Proof) -> bool {
         let stands = self.stands_alone(seq, item);
         if stands {
@@ -122,7 +122,7 @@ impl Log {
         stands
     }
 
-    /// Another value has come under this count.
+    /// Drops the proof at `seq`, after a conflicting value has arrived for that number.
     pub(super) fn drop_proof(&mut self, seq: u64) {
         self.proofs.remove(&seq);
     }
@@ -134,7 +134,7 @@ impl Log {
         }
     }
 
-    /// Bytes that it takes: nodes of the maps are at least half full.
+    /// Estimates the memory used in bytes, assuming that B-tree nodes are at least half full.
     pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.cells.len() * node_share(size_of::<u64>() + size_of::<u32>())
@@ -144,7 +144,7 @@ impl Log {
     }
 }
 
-/// Takes an item out, where it is this one; answers whether it was.
+/// Removes the item at `seq` if it equals `item`, and returns whether it did.
 fn take_out<T: PartialEq>(items: &mut BTreeMap<u64, T>, seq: u64, item: &T) -> bool {
     match items.entry(seq) {
         btree_map::Entry::Occupied(held) if held.get() == item => {
@@ -155,28 +155,28 @@ fn take_out<T: PartialEq>(items: &mut BTreeMap<u64, T>, seq: u64, item: &T) -> b
     }
 }
 
-/// Bytes of a tree that one of its items answers for. A node holds up to 11 items and three words, the allocator's own
-/// among them; one that fills in ascending order is left with six.
+/// Estimates the bytes of a B-tree per item of this size. A node holds up to 11 items and three words, including the
+/// allocator's. Insertion in ascending order leaves six items per node.
 pub(super) const fn node_share(item: usize) -> usize {
     (11 * item + 24).div_ceil(6)
 }
 
-/// Every stream, by number and by name.
+/// The logs of all streams, by number and by stream ID.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Logs {
     all: Vec<Log>,
     numbers: BTreeMap<Stream, u32>,
-    /// The one asked for last: facts come stream by stream.
+    /// The most recently looked-up stream, cached because facts arrive stream by stream.
     last: Option<(Stream, u32)>,
 }
 
 impl Logs {
-    /// The number of a stream, given one where it has none; `None` where there are too many.
+    /// Returns a stream's number, assigning one if necessary. Returns `None` if there are too many streams.
     pub(super) fn intern(&mut self, stream: Stream) -> Option<u32> {
         if let Some(number) = self.number(stream) {
             return Some(number);
         }
-        // Numbers have to fit the 24 bits that a cell has for them.
+        // Numbers must fit in the 24 bits that a packed cell has for them.
         let number = u32::try_from(self.all.len())
             .ok()
             .filter(|number| *number < 1 << 24)?;
@@ -198,7 +198,7 @@ impl Logs {
         Some(number)
     }
 
-    /// Returns a copy with the streams' names and heads only.
+    /// Returns a copy with only the streams' IDs and heads.
     pub(super) fn without_entries(&self) -> Self {
         let empty = |log: &Log| Log {
             cells: BTreeMap::new(),
@@ -213,18 +213,18 @@ impl Logs {
         }
     }
 
-    /// A stream by its name, to be read.
+    /// Returns a stream's log.
     pub(super) fn find(&self, stream: Stream) -> Option<&Log> {
         self.numbers.get(&stream).map(|number| self.at(*number))
     }
 
-    /// A stream by its name.
     pub(super) fn find_mut(&mut self, stream: Stream) -> Option<&mut Log> {
         let number = self.number(stream)?;
         Some(self.at_mut(number))
     }
 
-    /// The same, and made where there is none and idle ones are few: a name alone must not fill what facts need.
+    /// Returns a stream's log, creating an empty one only while there are fewer than `IDLE_STREAMS_MAX` streams.
+    /// Streams without facts must not use up the capacity that facts need.
     pub(super) fn find_or_idle(&mut self, stream: Stream, now: u64) -> Option<&mut Log> {
         if self.number(stream).is_none() && self.numbers.len() < IDLE_STREAMS_MAX {
             let number = self.intern(stream)?;
@@ -242,29 +242,28 @@ impl Logs {
         Some(number)
     }
 
-    /// A stream by its number.
+    /// Returns the log of the stream with this number.
     pub(super) fn at(&self, number: u32) -> &Log {
         &self.all[number as usize]
     }
 
-    /// A stream by its number.
     pub(super) fn at_mut(&mut self, number: u32) -> &mut Log {
         &mut self.all[number as usize]
     }
 
-    /// Streams in order of origins and incarnations.
+    /// Returns the logs, ordered by origin and incarnation.
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Log> {
         self.numbers.values().map(|number| self.at(*number))
     }
 
-    /// The versions.
+    /// Returns the version vector.
     pub(super) fn versions(&self) -> Versions {
         let come_to = self.iter().filter(|log| log.head > 0);
         come_to.map(|log| (log.stream, log.head)).collect()
     }
 
-    /// Streams that have nothing left and are silent since `before` make room, where there are many. Their numbers stay
-    /// taken until the replica is loaded again, because cells name streams by number.
+    /// Drops the empty streams that have been inactive since `before`, if there are many streams. Their numbers stay
+    /// allocated until the replica is reloaded, because cells refer to streams by number.
     pub(super) fn forget_silent(&mut self, before: u64) {
         if self.numbers.len() <= IDLE_STREAMS_MAX {
             return;
@@ -277,7 +276,7 @@ impl Logs {
         });
     }
 
-    /// Bytes that they take.
+    /// Estimates the memory used, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.all.iter().map(Log::memory_bytes).sum::<usize>()
             + self.numbers.len() * 2 * size_of::<(Stream, u32)>()

@@ -1,7 +1,7 @@
-//! Notes: what a tenant records about its lessons beside their evidence.
+//! Lesson notes: the metadata that a tenant records about its lessons, besides their evidence.
 //!
-//! Each is an [`Other`] fact of an evidence kind, so it never leaves the tenant, older versions forward it unread, and it is
-//! erased with its lesson. A note with empty content is withdrawn.
+//! A note is an [`Other`] of an evidence kind, so it never leaves the tenant, older releases forward it unread, and it
+//! is erased with its lesson. Empty content withdraws a note.
 
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::Origin;
@@ -9,53 +9,56 @@ use anthill_contracts::knowledge::signal::Origin;
 use super::Replica;
 use crate::facts::fact::{Other, ScopeId};
 
-/// A task that taught a lesson. The content is the job's ID and the masked task. The key starts with the ID of the lesson
-/// that it taught first, from which others may have inherited it.
+/// A task that taught a lesson. The content is the job's ID and the masked task. The key starts with the ID of the
+/// lesson that the task first taught, from which others may have inherited it.
 pub const TASK: u8 = 145;
 
 /// The lesson that supersedes this one. The content is the time of the decision and that lesson's ID, if there is one.
 pub const SUCCESSOR: u8 = 146;
 
-/// The lessons of a scope that may be conventions. The key is the scope's number, and the content their IDs.
+/// The lessons of a scope that may be conventions. The key is the scope's ID, and the content is their IDs.
 pub const SHORTLIST: u8 = 147;
 
 /// Marks a lesson that an agent proposed although no checker had seen its task.
 pub const UNCHECKED: u8 = 148;
 
-/// Removes what the tenant has written about a signal up to the note's time. Unlike after a tombstone, it can be learned again.
+/// Removes the tenant's facts about a signal up to the note's time. Unlike a tombstone, it allows the signal to be
+/// learned again.
 pub const EVICTION: u8 = 149;
 
-/// Keeps a lesson from expiring that is still shown, but gets no outcomes.
+/// Prevents the expiry of a lesson that is still shown but gets no outcomes.
 pub const IN_USE: u8 = 150;
 
-/// A node's conclusion of a run after a person's verdict. The key is the receipt's ID.
+/// A node's revised outcome of a run, after a person's verdict. The key is the receipt's ID.
 pub const REVISION: u8 = 151;
 
-/// How often each objection or tool error has occurred. The key is the scope's number and a hash of the lessons' trigger.
+/// The frequency of each objection or tool error. The key is the scope's ID and a hash of the lessons' trigger.
 pub const RECURRENCE: u8 = 152;
 
 /// The number of runs that were shown a lesson.
 pub const SHOWINGS: u8 = 153;
 
-/// The cost of a scope's checked tasks, by day. The key is the scope's number.
+/// The cost of a scope's checked tasks, by day. The key is the scope's ID.
 pub const COSTS: u8 = 154;
 
 /// A model's reply in work that a person has rejected. The key is the reply's hash.
 pub const REJECTED_REPLY: u8 = 155;
 
-/// How many successes with a lesson had each word of one of its tasks. The key is that document's hash; the content has no words.
+/// Relevance feedback: for each word of one of a lesson's tasks, the number of successful tasks that had it. The key is
+/// that document's hash. The content has only counts, no words.
 pub const KEPT_WORDS: u8 = 156;
 
-/// Tells peers to clear their files, because an erasure has withdrawn tasks whose lessons stay. The content is its time.
+/// Prompts peers to purge their files, because an erasure has withdrawn tasks whose lessons remain. The content is the
+/// time of the erasure.
 pub const ERASURE: u8 = 157;
 
 /// All kinds of notes.
 pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=ERASURE;
 
-/// Most bytes of a task in a note.
+/// Maximum size of a task in a note, in bytes.
 pub const TASK_BYTES_MAX: usize = 4000;
 
-/// Returns a note about a lesson. Its writer sets the time.
+/// Creates a note about a lesson. The writer sets its time.
 pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> Other {
     Other {
         kind,
@@ -66,7 +69,7 @@ pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> Other {
     }
 }
 
-/// Returns a note that is about no single lesson. Its writer sets the time.
+/// Creates a note that is identified by a key instead of a lesson. The writer sets its time.
 pub const fn named(kind: u8, key: Vec<u8>, content: Vec<u8>) -> Other {
     Other {
         kind,
@@ -105,10 +108,10 @@ pub fn succession(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<(
     decisions.max()
 }
 
-/// Returns the lesson that replaces this one for a tenant. A revoked lesson replaces none.
+/// Returns the lesson that supersedes this one for a tenant, unless that lesson is revoked.
 pub fn successor(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<SignalId> {
     let (at, successor) = succession(replica, lesson, tenant)?;
-    // Two nodes may each have superseded the other's choice.
+    // Two nodes may have superseded the two lessons in opposite directions.
     let is_reversed = |id: SignalId| {
         succession(replica, id, tenant)
             .is_some_and(|back| back.1 == Some(lesson) && (back.0, id) > (at, lesson))
@@ -116,7 +119,7 @@ pub fn successor(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<Si
     successor.filter(|id| !replica.is_dead(*id) && !is_reversed(*id))
 }
 
-/// Returns whether a lesson has the mark [`UNCHECKED`], and no node has withdrawn it.
+/// Returns whether a lesson is marked [`UNCHECKED`], and no node has withdrawn the mark.
 pub fn is_unchecked(replica: &Replica, lesson: SignalId, tenant: u128) -> bool {
     of(replica, UNCHECKED, lesson, tenant)
         .map(|mark| !mark.content.is_empty())
@@ -135,7 +138,7 @@ pub fn shortlists(replica: &Replica, scope: ScopeId) -> impl Iterator<Item = (Or
     replica.others_named(shortlist(scope, &[]).id())
 }
 
-/// Reads a list of IDs.
+/// Decodes a list of IDs.
 pub fn ids(content: &[u8]) -> impl Iterator<Item = SignalId> {
     content.as_chunks().0.iter().copied().map(SignalId::from_bytes)
 }

@@ -1,8 +1,8 @@
-//! Facts of kinds that this program does not know, merged and kept like all others.
+//! Storage for extension facts, which are merged like all other facts.
 //!
-//! They are counted in bytes, because this program cannot tell what they are worth: an unknown kind must not fill a
-//! node, and one origin must not fill what all of them share. Beside the facts stands whom they are about, so that
-//! erasing a signal costs what was said of it and not a look at everything.
+//! They are limited by size, because a release cannot judge the value of unknown kinds: these must not fill a node, and
+//! one origin must not fill the shared limit. An index by signal lets an erasure visit only that signal's facts instead
+//! of scanning all of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use crate::facts::fact::{Other, OtherId, Stamp, TALLY_KIND};
 use crate::facts::replica::notes;
 use crate::params::Params;
 
-/// Most bytes that facts of unknown kinds take in one replica, all together.
+/// Maximum total size of the extension facts in one replica, in bytes. Notes are exempt.
 pub const OTHER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Most of them by one origin: it takes four that mean harm to keep everybody else's out.
+/// Maximum size per origin, in bytes. It takes four malicious origins to crowd out all others.
 pub const OTHER_BYTES_PER_ORIGIN_MAX: usize = OTHER_BYTES_MAX / 4;
 
-/// What a fact counts beside its key and its content: its name, its writer and its place in the stream.
+/// The overhead per fact besides its key and content: its ID, its writer and its log item.
 const ENTRY_BYTES: usize = 128;
 
 fn bytes_of(other: &Other) -> usize {
-    // Notes are about as large as signals, and like them are limited by the entries of a stream.
+    // A note is about as large as a signal, and is likewise limited only by the number of entries per stream.
     let is_note = notes::KINDS.contains(&other.kind)
         && other.content.len() <= size_of::<JobId>() + notes::TASK_BYTES_MAX;
     if is_note {
@@ -37,10 +37,10 @@ fn bytes_of(other: &Other) -> usize {
     }
 }
 
-/// A value with its place in the order of its origin.
+/// An extension fact with its stamp.
 pub(super) type Carried = (Stamp, Arc<Other>);
 
-/// All of them.
+/// The extension facts of a replica.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Others {
     claims: SharedMap<OtherId, Claims<Carried>>,
@@ -50,12 +50,12 @@ pub(super) struct Others {
 }
 
 impl Others {
-    /// One origin's value of a name.
+    /// Returns one origin's value for an ID.
     pub(super) fn get(&self, id: OtherId, origin: Origin) -> Option<&Carried> {
         self.claims.get(id)?.get(origin)
     }
 
-    /// All names and who wrote them, in order.
+    /// Returns the keys of all entries, sorted.
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry> + '_ {
         self.all().map(|(id, origin, _)| Entry::Other(id, origin))
     }
@@ -74,7 +74,7 @@ impl Others {
         })
     }
 
-    /// Returns the entries about a signal, in order from a kind on.
+    /// Returns the entries about a signal, in order, starting at `kind`.
     pub(super) fn about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = Entry> + '_ {
         let least = OtherId { kind, hash: [0; 16] };
         let from = (signal, least, Origin::default());
@@ -84,7 +84,7 @@ impl Others {
             .map(|(_, id, origin)| Entry::Other(*id, *origin))
     }
 
-    /// What has faded.
+    /// Returns the expired entries.
     pub(super) fn faded<'a>(&'a self, now: u64, params: &'a Params) -> impl Iterator<Item = Entry> + 'a {
         let faded = self
             .all()
@@ -92,12 +92,12 @@ impl Others {
         faded.map(|(id, origin, _)| Entry::Other(id, origin))
     }
 
-    /// Whether a value fits beside all others, in place of the one that it replaces.
+    /// Whether a value fits within the size limits, after subtracting the value that it replaces.
     pub(super) fn has_room(&self, origin: Origin, other: &Other) -> bool {
         let held = self.held_bytes(other.id(), origin);
         let more = bytes_of(other).saturating_sub(held);
         let by_origin = self.by_origin.get(&origin).copied().unwrap_or(0);
-        // Tallies leave room for the facts that affect runs, such as pins.
+        // Tallies leave capacity for the facts that affect runs, such as pins.
         let limit = |max: usize| {
             if other.kind == TALLY_KIND && more > 0 {
                 max / 8 * 7
@@ -112,7 +112,7 @@ impl Others {
         self.get(id, origin).map_or(0, |(_, held)| bytes_of(held))
     }
 
-    /// Puts a value in place of its origin's where it is the newer.
+    /// Merges an origin's value, and returns how it compared with the stored one.
     pub(super) fn settle(&mut self, origin: Origin, stamp: Stamp, other: &Other) -> Order {
         let id = other.id();
         let before = self.held_bytes(id, origin);
@@ -134,7 +134,7 @@ impl Others {
         }
     }
 
-    /// Drops one origin's value. Answers the stamp that it had.
+    /// Removes one origin's value, and returns its stamp.
     pub(super) fn remove(&mut self, id: OtherId, origin: Origin) -> Option<Stamp> {
         let claims = self.claims.get_mut(id)?;
         let (stamp, other) = claims.get(origin)?.clone();

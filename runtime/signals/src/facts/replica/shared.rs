@@ -1,13 +1,13 @@
-//! Collections whose copies share their content in small pieces, so that copying a replica does not stall its owner. A write
-//! copies only the piece that it changes, and only while a copy exists.
+//! Chunked copy-on-write collections, so that cloning a replica does not stall its owner. A write copies only the chunk
+//! that it changes, and only while a clone shares it.
 
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-/// Elements per piece of a [`SharedVec`].
+/// Elements per chunk of a [`SharedVec`].
 const PIECE: usize = 16;
 
-/// A vector that only grows.
+/// A copy-on-write vector that only grows.
 #[derive(Debug, Clone)]
 pub(super) struct SharedVec<T>(Vec<Arc<Vec<T>>>);
 
@@ -50,15 +50,15 @@ impl<T: Clone> IndexMut<usize> for SharedVec<T> {
     }
 }
 
-/// A piece of a [`SharedMap`] with this many entries is split.
+/// A chunk of a [`SharedMap`] is split when it reaches this many entries.
 const MAP_PIECE_MAX: usize = if cfg!(test) { 4 } else { 128 };
 
 type MapPiece<K, V> = Arc<Vec<(K, V)>>;
 
-/// An ordered map, or without values an ordered set.
+/// A copy-on-write ordered map, or an ordered set if `V` is `()`.
 #[derive(Debug, Clone)]
 pub(super) struct SharedMap<K, V = ()> {
-    /// Each piece after the least key that belongs in it. Smaller keys belong in the first.
+    /// Each chunk with the lower bound of its keys. Keys below all bounds belong in the first chunk.
     pieces: Vec<(K, MapPiece<K, V>)>,
     len: usize,
 }
@@ -81,7 +81,7 @@ impl<K: Ord + Copy, V: Clone + Default> SharedMap<K, V> {
         self.pieces.iter().flat_map(|(_, piece)| piece.iter())
     }
 
-    /// Returns the entries from a key on.
+    /// Returns the entries starting at `key`.
     pub(super) fn starting_at(&self, key: K) -> impl Iterator<Item = &(K, V)> {
         let (piece, Ok(mut skipped) | Err(mut skipped)) = self.find(key);
         self.pieces[piece..]

@@ -1,4 +1,4 @@
-//! Taking facts in: what is refused, what is newer, and what a tombstone drops.
+//! Merging facts into the replica: limits, stamp comparison, tombstones and expiry.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -17,34 +17,35 @@ use crate::facts::fixed::HALF_LIVES_MAX;
 use crate::facts::replica::OtherId;
 use crate::facts::replica::notes;
 
-/// Evidence and signals that may have faded.
+/// The cell keys and signals that may have expired.
 #[derive(Debug, Clone, Default)]
 pub struct Fading {
     keys: Vec<CellKey>,
     signals: Vec<SignalId>,
 }
 
-/// Most living entries of one stream.
+/// Maximum number of live entries per stream.
 pub const ENTRIES_PER_STREAM_MAX: usize = 1 << 21;
 
-/// Most origins that stand as finders of one signal; the earliest do.
+/// Maximum number of claims per signal. The earliest ones are retained.
 pub const CLAIMS_MAX: usize = 16;
 
-/// Most facts that wait for their time.
+/// Maximum number of buffered future-dated facts.
 pub const PARKED_MAX: usize = 1_024;
 
-/// Where a fact comes from.
+/// The source of a fact that is being merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// This node has written it, or took it in and kept it. It never waits for its time: the clock has gone back since,
-    /// and what is written next must build on it.
+    /// This node wrote the fact, or loaded it from its store. It is never parked: a future time means that the clock
+    /// has stepped back, and later writes must build on the fact.
     Here,
-    /// Another node has sent it.
+    /// Another node sent the fact.
     Elsewhere,
 }
 
 impl Replica {
-    /// Lays in a fact that this node's own writer has just made; nothing of its stream is missing before it.
+    /// Inserts a fact that this node's writer has just created. Advances the stream's head to it, since no earlier
+    /// write can be missing.
     pub fn write(&mut self, fact: impl Borrow<Fact>, now: u64) -> Merged {
         let fact = fact.borrow();
         let stream = fact.stream();
@@ -60,13 +61,13 @@ impl Replica {
         merged
     }
 
-    /// Takes a fact in that arrived alone, such as a pushed one. What its stream has before it may still be missing, so
-    /// the versions move only where it is the next.
+    /// Merges a single fact, such as a pushed one. Earlier facts of its stream may still be missing, so the version
+    /// advances only if it is the next one.
     pub fn merge(&mut self, fact: impl Borrow<Fact>, now: u64) -> Merged {
         self.merge_from(Source::Elsewhere, fact.borrow(), now)
     }
 
-    /// Takes a fact in that this node has kept.
+    /// Merges a fact that was loaded from this node's store.
     pub(super) fn merge_kept(&mut self, fact: &Fact, now: u64) -> Merged {
         self.merge_from(Source::Here, fact, now)
     }
@@ -78,7 +79,7 @@ impl Replica {
         let Some(log) = self.logs.find_mut(stream) else {
             return merged;
         };
-        // A fact that found no room to wait in has to be asked for again.
+        // A fact that did not fit in the parking buffer must be requested again.
         let waits = merged == Merged::Full && self.parked.len() >= PARKED_MAX;
         if log.head.checked_add(1) == Some(seq) && !waits {
             log.come_to(seq);
@@ -118,7 +119,7 @@ impl Replica {
             matches!(merged, Merged::News | Merged::Equivocation)
         });
         if merged == Merged::Equivocation && self.holds(fact) {
-            // What vouched for the value before it says nothing of this one.
+            // The previous value's proof does not apply to this one.
             self.logs.at_mut(number).drop_proof(fact.stamp().seq);
         }
         merged
@@ -180,7 +181,7 @@ impl Replica {
         merged
     }
 
-    /// Keeps the order of the stream in step with an entry that was settled.
+    /// Updates the stream logs after an entry was merged, and returns the outcome.
     fn note(&mut self, order: Order, entry: Entry, stamp: Stamp, number: u32) -> Merged {
         let Order::Newer(before) = order else {
             return match order {
@@ -197,7 +198,7 @@ impl Replica {
         }
     }
 
-    /// Forgets an older place of an entry.
+    /// Removes an entry's previous log item.
     fn forget(&mut self, origin: Origin, before: Option<Stamp>, item: Item) {
         let Some(Stamp { inc, seq }) = before else {
             return;
@@ -263,7 +264,7 @@ impl Replica {
         new.stamp < held.stamp
     }
 
-    /// Of more than [`CLAIMS_MAX`] finders of a signal the latest is dropped.
+    /// Drops the latest claim of a signal that has more than [`CLAIMS_MAX`].
     fn keep_earliest(&mut self, entry: Entry) {
         let Entry::Signal(id, _) = entry else { return };
         let Some(held) = self.signals.get(id) else { return };
@@ -287,7 +288,7 @@ impl Replica {
         Merged::Parked
     }
 
-    /// The tombstone that keeps a fact out, if any stands.
+    /// Returns the target of an unexpired tombstone that excludes a fact, if any.
     fn cover(&self, fact: &Fact, now: u64) -> Option<Target> {
         if self.tombs.is_empty() || matches!(fact, Fact::Tomb { .. }) {
             return None;
@@ -321,7 +322,7 @@ impl Replica {
         self.bugs.tomb_resurrection && self.tomb(target).is_some_and(|tomb| fact.at() > tomb.at)
     }
 
-    /// The strongest reason that stands on a target at a time.
+    /// Returns the strongest reason among a target's unexpired tombstones.
     fn why(&self, target: Target, now: u64) -> Option<Why> {
         let claims = self.tombs.get(&target)?.all().iter().map(|(_, (_, tomb))| tomb);
         let standing = claims.filter(|tomb| !self.is_tomb_over(tomb, now));
@@ -334,7 +335,7 @@ impl Replica {
         *least = (*least).min(seq);
     }
 
-    /// Drops what a tombstone covers.
+    /// Removes the entries that a tombstone covers.
     fn apply_tombstone(&mut self, tomb: &Tomb) {
         let is_erasure = tomb.why == Why::Erasure;
         let covered: Vec<Entry> = match tomb.target {
@@ -379,14 +380,14 @@ impl Replica {
         !is_decision && evicted_at >= Some(fact.at())
     }
 
-    /// Returns whether an origin should leave the rest of its stream to evidence and tombstones.
+    /// Returns whether an origin should reserve the rest of its stream for evidence and tombstones.
     pub fn is_nearly_full(&self, origin: Origin) -> bool {
         self.logs
             .iter()
             .any(|log| log.stream.origin == origin && log.len() >= ENTRIES_PER_STREAM_MAX / 8 * 7)
     }
 
-    /// Returns when a tenant last evicted a signal.
+    /// Returns the time at which a tenant last evicted a signal.
     pub fn evicted_at(&self, id: SignalId, tenant: u128) -> Option<u64> {
         notes::of(self, notes::EVICTION, id, tenant)
             .map(|note| note.at)
@@ -412,7 +413,7 @@ impl Replica {
         .collect()
     }
 
-    /// Drops an entry. Answers the stamp that it had.
+    /// Removes an entry, and returns its stamp.
     pub fn remove(&mut self, entry: Entry) -> Option<Stamp> {
         let origin = entry.origin();
         let fact = self.fact(entry)?;
@@ -467,8 +468,8 @@ const fn subject(fact: &Fact) -> Option<SignalId> {
     }
 }
 
-/// Whether any tombstone on its origin covers an entry: evidence, which no node believes any more, and what this
-/// program cannot judge. Signals stay, for the record.
+/// Whether every tombstone on an origin covers this entry of it. That holds for evidence, which is no longer trusted,
+/// and for extension facts, which this release may be unable to judge. Signals are retained for auditing.
 const fn falls_with_origin(entry: Entry) -> bool {
     entry.is_evidence() || matches!(entry, Entry::Other(..))
 }
@@ -492,12 +493,12 @@ fn take_out_of<K: Ord, T: Stamped>(
     stamp
 }
 
-/// Whether a fact's time lies further ahead than clocks differ.
+/// Whether a fact's time is further in the future than clock skew explains.
 fn is_ahead(fact: &Fact, now: u64) -> bool {
     fact.at() > now.saturating_add(FUTURE_MS_MAX)
 }
 
-/// Whether a fact keeps within the bounds of its kind; one that does not is refused by everybody.
+/// Whether a fact is within the limits of its kind. Every replica rejects a fact that is not.
 fn is_sound(fact: &Fact) -> bool {
     match fact {
         Fact::Signal { signal, .. } => is_short(signal),
@@ -508,22 +509,24 @@ fn is_sound(fact: &Fact) -> bool {
     }
 }
 
-/// Facts stamped further ahead than this wait: clocks differ by seconds, lies by years.
+/// The tolerated clock skew. Facts dated further ahead are parked: real clocks differ by seconds, forged times by
+/// years.
 pub const FUTURE_MS_MAX: u64 = 60_000;
 
-/// How long an outage of a tool is kept, in milliseconds. It counts for two hours at most, and there may be a new one each hour.
+/// The retention of an outage's signal, in milliseconds. An outage applies for at most two hours, and a new one may
+/// appear every hour.
 const OUTAGE_KEPT_MS: u64 = 3 * 60 * 60 * 1000;
 
-/// Whether a signal tells of an outage that counts nowhere any more.
+/// Whether a signal is an outage that is past its retention.
 fn is_past(signal: &Signal, now: u64) -> bool {
     signal.body.is_outage() && now.saturating_sub(signal.created.0) > OUTAGE_KEPT_MS
 }
 
-/// Most living actions of one tenant below one top scope from which on agents may propose no other one.
+/// The number of live actions per tenant and scope tree at which agents can propose no more.
 pub const ACTIONS_PER_TREE_MAX: usize = 4_096;
 
 impl Replica {
-    /// Age at which nothing is left of any number; never where nothing fades.
+    /// Returns the age at which all evidence has expired, or `u64::MAX` if decay is disabled.
     fn horizon_ms(&self) -> u64 {
         match self.params.slow_half_life_ms {
             0 => u64::MAX,
@@ -531,7 +534,7 @@ impl Replica {
         }
     }
 
-    /// Whether a fact has faded; once it has, it stays so.
+    /// Whether a fact has expired. Expiry is permanent.
     pub(super) fn is_faded(&self, fact: &Fact, now: u64) -> bool {
         match fact {
             Fact::Cell { cell, .. } => cell.is_faded(now, &self.params),
@@ -543,7 +546,7 @@ impl Replica {
         }
     }
 
-    /// Whether everything that a tombstone has killed has faded by itself, on whatever clock.
+    /// Whether a tombstone has expired: everything that it covers has then expired too, allowing for clock skew.
     pub(super) fn is_tomb_over(&self, tomb: &Tomb, now: u64) -> bool {
         now.saturating_sub(tomb.at) > self.horizon_ms().saturating_add(2 * FUTURE_MS_MAX)
     }
@@ -564,7 +567,7 @@ impl Replica {
         age > self.horizon_ms() && !self.has_evidence(id, now) && !is_kept()
     }
 
-    /// Whether anything is left of what runs have shown of a signal.
+    /// Whether a signal has any unexpired evidence.
     pub fn has_evidence(&self, id: SignalId, now: u64) -> bool {
         self.cells.slots_of(id).any(|slot| {
             let mut cells = self.cells.in_slot(Some(slot), &self.logs);
@@ -572,8 +575,8 @@ impl Replica {
         })
     }
 
-    /// Drops what has faded and takes in what has waited for its time. Answers how many entries were dropped. It may be
-    /// called at any time and as often as one likes: readings at one time are the same before and after.
+    /// Drops expired entries, and merges the parked facts that are due. Returns the number of dropped entries. It is
+    /// safe to call at any time and repeatedly: reads for the same time give the same results before and after.
     pub fn collect(&mut self, now: u64) -> usize {
         for (fact, proof) in self.take_due(now) {
             self.merge(&fact, now);
@@ -584,7 +587,7 @@ impl Replica {
         self.collect_among(&self.fading(now), now)
     }
 
-    /// Finds the evidence and the signals that may have faded. This reads all of them, and can be done on a copy.
+    /// Finds the cells and the signals that may have expired. This scans all of them, and can run on a copy.
     pub fn fading(&self, now: u64) -> Fading {
         let has_faded = |slot: &u32| {
             let mut cells = self.cells.in_slot(Some(*slot), &self.logs);
@@ -601,7 +604,7 @@ impl Replica {
         }
     }
 
-    /// Drops what has faded, but checks only the given evidence and signals. Returns the number of dropped entries.
+    /// Drops expired entries, but checks only the cells and signals in `fading`. Returns the number of dropped entries.
     pub fn collect_among(&mut self, fading: &Fading, now: u64) -> usize {
         let mut dropped = 0;
         for key in fading.keys.iter().copied() {
@@ -655,8 +658,9 @@ impl Replica {
         scope_cells.chain(tombs).chain(signals).chain(others).collect()
     }
 
-    /// What a tombstone has kept out is asked for again when it is over: others may hold what was written since. Not of
-    /// this node's own stream: who fell behind there would hide from all others what it has written later.
+    /// Rewinds the streams whose facts an expired tombstone excluded, so that these are requested again: peers may have
+    /// facts that were written since. This node's own streams are exempt, because rewinding them would hide its later
+    /// writes from all peers.
     fn ask_again(&mut self, target: Target) {
         for (stream, least) in self.kept_out.remove(&target).unwrap_or_default() {
             let log = self.logs.find_mut(stream).filter(|log| !log.is_own);
@@ -666,7 +670,7 @@ impl Replica {
         }
     }
 
-    /// Takes out the facts that have waited and whose time has come, each with what vouches for it.
+    /// Removes and returns the parked facts that are due, with their proofs.
     pub fn take_due(&mut self, now: u64) -> Vec<(Fact, Option<Proof>)> {
         let mut due = Vec::new();
         while let Some(entry) = self.parked.first_entry() {
@@ -678,8 +682,8 @@ impl Replica {
         due
     }
 
-    /// Whether a tenant has [`ACTIONS_PER_TREE_MAX`] actions below the top of a scope that are neither revoked nor faded.
-    /// Who writes one more asks this; what arrives from elsewhere is merged all the same, so that replicas stay equal.
+    /// Whether a tenant has [`ACTIONS_PER_TREE_MAX`] actions in a scope's tree that are neither revoked nor retired.
+    /// Only local writes check this. Remote facts are merged regardless, so that replicas converge.
     pub fn is_tree_full(&self, tenant: u128, scope: &ScopePath, now: u64) -> bool {
         if self.actions.len() < ACTIONS_PER_TREE_MAX {
             return false;
@@ -694,7 +698,7 @@ impl Replica {
 }
 
 impl Replica {
-    /// The facts of a kind of its own, in order of their names and origins; for those who know the kind.
+    /// Returns the extension facts of one kind, ordered by ID and origin.
     pub fn others(&self, kind: u8) -> impl Iterator<Item = (Origin, &Other)> + '_ {
         let of_kind = self
             .others
@@ -703,7 +707,7 @@ impl Replica {
         of_kind.map(|(_, origin, (_, other))| (origin, &**other))
     }
 
-    /// Returns the facts of one such kind that are about a signal.
+    /// Returns the extension facts of one kind that are about a signal.
     pub fn others_about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = (Origin, &Other)> + '_ {
         self.others
             .about(signal, kind)
@@ -713,7 +717,7 @@ impl Replica {
             })
     }
 
-    /// Returns each origin's value of a name, in the version being read.
+    /// Returns each origin's value of an extension fact, in the version being read.
     pub fn others_named(&self, id: OtherId) -> impl Iterator<Item = (Origin, &Other)> + '_ {
         let values = self
             .others
@@ -728,12 +732,12 @@ impl Replica {
         })
     }
 
-    /// One origin's value of a name.
+    /// Returns one origin's current value of an extension fact.
     pub fn other(&self, id: OtherId, origin: Origin) -> Option<&Other> {
         self.others.get(id, origin).map(|(_, other)| &**other)
     }
 
-    /// How many facts of kinds of their own it holds: those of newer programs.
+    /// Returns the number of extension facts whose kinds only newer releases know.
     pub fn other_count(&self) -> usize {
         self.others
             .all()

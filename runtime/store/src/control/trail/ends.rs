@@ -1,6 +1,6 @@
-//! The sealed state of the audit log's hash chains: both ends of each chain, and a root that counts the entries of all.
+//! The sealed state of the audit log's hash chains: both ends of each chain, and a root that counts all entries.
 //!
-//! A state that does not match its seal is treated as missing. The counts then differ, which reveals it.
+//! A state that does not match its seal is treated as missing. This is detected because the counts then differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,15 +22,15 @@ const FINDINGS_MAX: usize = 20;
 /// The stored state of a chain or of the root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sealed {
-    /// A tenant, empty for the entries without one, or [`ROOT`].
+    /// A tenant name, the empty string for entries without a tenant, or [`ROOT`].
     pub name: String,
     /// The state, as JSON.
     pub state: String,
-    /// A hash over both.
+    /// A hash over `name` and `state`.
     pub seal: Vec<u8>,
 }
 
-/// The root and some or all chains, with the changes that a writer has to store.
+/// The state of the root and of some or all chains, with the changes that a writer has to store.
 #[derive(Debug, Default)]
 pub struct Ends {
     root: Root,
@@ -58,20 +58,21 @@ struct Root {
     number: i64,
     /// Sum of the lengths of all chains.
     length: u64,
-    /// Flaws whose evidence a later write has removed.
+    /// Violations whose evidence a later write has removed.
     findings: Vec<Finding>,
 }
 
-/// A flaw that is reported until all entries that it may affect have expired.
+/// An integrity violation that is reported until all entries that it may affect have expired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Finding {
     flaw: String,
-    /// Time of the first entry appended afterwards. The time in a row that was tampered with proves nothing.
+    /// Time of the first entry appended after the finding. The time in a row that was tampered with cannot be trusted.
     until: Option<Timestamp>,
 }
 
 impl Ends {
-    /// Reads stored states. An append needs only the root and its own chain, unless the root is lost; everything else needs all.
+    /// Loads the stored states. An append needs only the root and its own chain, unless the root is lost. All other
+    /// operations need every chain.
     pub fn open(rows: &[Sealed]) -> Self {
         let (roots, chains): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.name == ROOT);
         let chains = chains
@@ -91,12 +92,12 @@ impl Ends {
         ends
     }
 
-    /// Whether the stored root is missing or damaged. It is replaced by one that records this.
+    /// Whether the stored root is missing or corrupt. If so, it is replaced by one with a finding about the loss.
     pub const fn is_root_lost(&self) -> bool {
         self.stored_root.is_none()
     }
 
-    /// Returns the states to store.
+    /// Returns the changed states, which the caller must store.
     pub fn changes(&self) -> Vec<Sealed> {
         let chains = self
             .changed
@@ -116,7 +117,7 @@ impl Ends {
         }
     }
 
-    /// Links an entry that has its number.
+    /// Links an already numbered entry to its chain.
     pub(crate) fn link(&mut self, entry: &mut StoredEntry) {
         let name = entry.chain().to_owned();
         self.changed.insert(name.clone());
@@ -143,7 +144,7 @@ impl Ends {
         }
     }
 
-    /// Whether a walk started at the current anchors, so that no entry was removed since.
+    /// Whether `walk` started at the current anchors, which means that no entry was removed since.
     pub fn is_start_of(&self, walk: &Walk) -> bool {
         let anchor = |name| self.chains.get(name).map(|chain| &chain.anchor);
         walk.anchors
@@ -151,7 +152,7 @@ impl Ends {
             .all(|(name, start)| anchor(name) == Some(start))
     }
 
-    /// Completes a walk over all entries by comparing its ends with the sealed ones.
+    /// Completes a verification of all entries by comparing the last link of each chain with its sealed head.
     pub fn report(&self, walk: Walk) -> TrailReport {
         let mut report = walk.report;
         for (name, chain) in &self.chains {
@@ -168,7 +169,8 @@ impl Ends {
         report
     }
 
-    /// Moves the anchors past the entries of a walk, which are being removed, and records the flaws that this would erase.
+    /// Moves the anchors past the entries that `walk` visited, which are being removed. Records any violations among
+    /// them as findings.
     pub fn remove(&mut self, walk: Walk) {
         for (name, anchor) in walk.ends {
             if let Some(chain) = self.chains.get_mut(&name) {
@@ -181,11 +183,11 @@ impl Ends {
         }
     }
 
-    /// Removes the findings from before a time. `occupied` names the chains that have stored entries.
+    /// Removes the findings older than `before`. `occupied` names the chains that have stored entries.
     pub fn expire(&mut self, before: Timestamp, occupied: &BTreeSet<String>) {
         let findings = &mut self.root.findings;
         findings.retain(|finding| finding.until.is_none_or(|until| until >= before));
-        // These two flaws are in no row that could expire, so they become findings, which do.
+        // A missing chain or chain end has no row that could expire, so turn it into a finding, which does expire.
         let mut flaws = Vec::from_iter(self.missing_chains());
         self.root.length = self.length();
         for (name, chain) in &mut self.chains {
@@ -200,7 +202,8 @@ impl Ends {
         }
     }
 
-    /// Records a flaw. At the limit it replaces the newest finding, which it outlives.
+    /// Records a violation as a finding. At the limit it replaces the newest finding, which would have expired no
+    /// later.
     fn record(&mut self, flaw: String) {
         self.root.findings.truncate(FINDINGS_MAX - 1);
         self.root.findings.push(Finding { flaw, until: None });

@@ -8,17 +8,16 @@ use anthill_contracts::ports::store::TrailReport;
 use super::{StoredEntry, owner};
 use crate::journal::GENESIS;
 
-/// Maximum number of flawed entries that are described.
+/// Maximum number of violations that are described individually.
 const FLAWS_MAX: usize = 100;
 
-/// A verification of the oldest entries of some chains, in the order of their numbers.
+/// Verifies the oldest entries of some chains, in the order of their numbers.
 #[derive(Debug, Default)]
 pub struct Walk {
-    /// The anchors of the known chains.
     pub(super) anchors: BTreeMap<String, Digest>,
     /// The link of the last entry seen, by chain.
     pub(super) ends: BTreeMap<String, Digest>,
-    /// The number of entries seen, and their flaws.
+    /// The number of entries seen, and the violations found.
     pub(super) report: TrailReport,
 }
 
@@ -39,7 +38,7 @@ impl Walk {
             )
         });
         self.count(damage(entry).or(broken));
-        // Continuing from the stored link confines a flaw to the place where it is.
+        // Continue from the stored link, so that one violation does not invalidate all later entries.
         self.ends.insert(name.to_owned(), link.unwrap_or(previous));
     }
 

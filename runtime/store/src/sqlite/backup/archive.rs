@@ -42,15 +42,14 @@ const COMPRESSED: [&[u8]; 5] = [
 /// The description of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The format of the file. Each database in it has a format of its own.
+    /// The format of the backup file. Each database in it has a separate format version.
     pub format: u32,
     /// The version of anthill that wrote it.
     pub version: String,
-    /// The time at which the backup started. It contains everything that was acknowledged before.
+    /// The start time of the backup, which contains everything acknowledged before then.
     pub created_at: Timestamp,
     /// The absolute path of the data directory.
     pub data_dir: String,
-    /// The number of jobs.
     pub jobs: u64,
     /// The number of jobs that can resume.
     pub unfinished_jobs: u64,
@@ -67,7 +66,7 @@ struct Versioned {
     format: u32,
 }
 
-/// A backup file whose checksum is correct.
+/// A backup file whose checksum has been verified.
 pub(super) struct Archive {
     pub(super) manifest: Manifest,
     path: PathBuf,
@@ -216,7 +215,7 @@ fn why_foreign(head: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// The error for a file that cannot be restored. `why` continues a sentence that starts with its name.
+/// Builds the error for a file that cannot be restored. `why` continues a sentence that starts with the file's name.
 pub(super) fn invalid(path: &Path, why: &str) -> UserError {
     UserError::new(&codes::BACKUP_INVALID, format!("`{}` {why}", path.display()))
 }

@@ -1,4 +1,4 @@
-//! Reads the differences between a data directory and a backup, without changing either.
+//! Read-only comparison of a data directory with a backup.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -25,45 +25,38 @@ const FORMAT_WITH_REMOVED_COSTS: u32 = 4;
 /// Everything in the journal that a restore rolls back.
 #[derive(Debug, Default, Serialize)]
 pub struct JournalChanges {
-    /// The jobs that differ.
     pub jobs: Vec<JobChange>,
     /// The amount that each tenant has spent since the backup.
     pub spending: BTreeMap<TenantId, Amount>,
     /// The writes that were sent since the backup.
     pub writes: Vec<LostWrite>,
-    /// The number of jobs that could not be read to their end, so that the lists may be incomplete.
+    /// The number of jobs that could not be read completely. If nonzero, the lists may be incomplete.
     pub unreadable_jobs: u64,
 }
 
 /// A job that differs between the data directory and the backup.
 #[derive(Debug, Serialize)]
 pub struct JobChange {
-    /// The job.
     pub job_id: JobId,
-    /// Its name.
     pub name: String,
-    /// Its tenant.
     pub tenant: TenantId,
-    /// Its status before the restore; `None` if it was removed since the backup.
+    /// The status before the restore; `None` if the job was removed since the backup.
     pub before: Option<JobStatus>,
-    /// Its status after the restore; `None` if it is lost.
+    /// The status after the restore; `None` if the job is lost.
     pub after: Option<JobStatus>,
 }
 
 /// A write that may have taken effect, and that the backup has no record of.
 #[derive(Debug, Serialize)]
 pub struct LostWrite {
-    /// The job.
     pub job_id: JobId,
-    /// The call.
     pub call_id: ToolCallId,
-    /// The tool's name.
     pub tool: String,
     /// The state of the call before the restore.
     pub state: CallState,
 }
 
-/// One of the two journals. A directory without a journal has no jobs.
+/// One of the two journals being compared. A directory without a journal has no jobs.
 #[derive(Default)]
 struct Side {
     conn: Option<Connection>,
@@ -99,7 +92,7 @@ impl Side {
         *sum = sum.plus(amount);
     }
 
-    /// Folds a job as far as it can be read, and adds its costs.
+    /// Folds the readable part of a job's journal, and adds its costs to the tenant's total.
     fn fold(&mut self, job_id: JobId, since: Timestamp) -> JobFold {
         let mut fold = JobFold::new(job_id);
         if let (Some(conn), Some(lease)) = (&self.conn, self.leases.get(&job_id)) {
@@ -120,7 +113,7 @@ impl Side {
     }
 }
 
-/// Compares the journal in `current` with that of a backup from `created_at`. Holds one job in memory at a time.
+/// Compares the journal in `current` with the one in a backup taken at `created_at`. Holds one job in memory at a time.
 pub fn compare_journals(
     current: &Path,
     backup: &Path,
@@ -180,7 +173,7 @@ fn lost_writes(before: &JobFold, after: &JobFold) -> Vec<LostWrite> {
     .collect()
 }
 
-/// Visits the key and the value of every row of facts in a directory's knowledge.
+/// Calls `visit` with the key and value of every fact in a directory's knowledge database.
 pub fn visit_facts(dir: &Path, mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), StoreError> {
     if !dir.join(KNOWLEDGE_FILE).exists() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Walks and copies directory trees from which other processes may remove files at any time.
+//! Helpers for walking and copying directory trees from which other processes may remove files at any time.
 
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -9,7 +9,7 @@ use anthill_contracts::fault::UserError;
 
 use crate::sqlite::directory;
 
-/// Describes a failed file operation, such as `read` or `write to`.
+/// Builds the error for a failed file operation. `verb` is, for example, `read` or `write to`.
 pub(super) fn failure(verb: &str, path: &Path, error: &io::Error) -> UserError {
     let code = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge => {
@@ -59,7 +59,7 @@ pub(super) fn walk(
     Ok(())
 }
 
-/// Copies the file or tree `below` from one directory to another, apart from files that the destination already has.
+/// Copies the file or tree `below` from one directory to another, skipping files that the destination already has.
 pub(super) fn copy(from: &Path, to: &Path, below: &Path) -> io::Result<()> {
     walk(from, below, |path, about| {
         let target = to.join(path);
@@ -75,7 +75,7 @@ pub(super) fn copy(from: &Path, to: &Path, below: &Path) -> io::Result<()> {
     })
 }
 
-/// Creates a private file with this content, and the directories above it.
+/// Creates a private file with the given content, and its parent directories.
 pub(super) fn create(path: &Path, content: &mut impl io::Read) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         directory::private_folders().recursive(true).create(parent)?;

@@ -1,4 +1,4 @@
-//! The entries of a data directory, by their part in a backup.
+//! The entries of a data directory, grouped by their role in backup and restore.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -17,7 +17,7 @@ pub(super) const BUNDLES: &str = "bundles";
 /// The keys, certificates and members of the fleet.
 pub(super) const FLEET: &str = "fleet";
 
-/// Small files that a database may refer to, or that are independent of all databases.
+/// Small files that either may be referenced by a database or are independent of all databases.
 pub(super) const SETTINGS: [&str; 6] = [
     "admin.key",
     "has-limits",
@@ -30,19 +30,20 @@ pub(super) const SETTINGS: [&str; 6] = [
 /// The prefix of the directories in which a restore keeps the data that it replaced.
 pub(super) const REPLACED: &str = "replaced-";
 
-/// Entries that anthill recreates when it needs them, apart from the projections.
+/// Entries that anthill recreates on demand, not including the projections.
 const DERIVED: [&str; 3] = ["programs", "anthill.sock", "admin.key.new"];
 
-/// The endings of a database's name and of the files that belong to it.
+/// The suffixes of a database file and its companion files.
 const DATABASE_SUFFIXES: [&str; 5] = ["", "-wal", "-shm", "-journal", ".new"];
 
-/// The entries that a backup contains.
+/// Returns the entries that a backup contains.
 pub(super) fn saved() -> impl Iterator<Item = &'static str> {
     let trees = [BLOBS, UPLOADS, BUNDLES, FLEET];
     DATABASES.into_iter().chain(trees).chain(SETTINGS)
 }
 
-/// The entries that a restore moves aside. A leftover write-ahead log would corrupt the restored database.
+/// Returns the entries that a restore moves aside. They include write-ahead logs, because a leftover one would corrupt
+/// the restored database.
 pub(super) fn replaced() -> impl Iterator<Item = String> {
     let databases = DATABASES.into_iter().chain([VIEWS_FILE]);
     let files = databases.flat_map(|name| DATABASE_SUFFIXES.map(|suffix| format!("{name}{suffix}")));
@@ -61,7 +62,7 @@ pub(super) fn is_own(name: &OsStr) -> bool {
     fixed.any(|own| name == own) || replaced().any(|own| name == own.as_str())
 }
 
-/// The names of the entries that anthill did not create.
+/// Returns the names of the entries that anthill did not create.
 pub(super) fn foreign_entries(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries

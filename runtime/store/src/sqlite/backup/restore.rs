@@ -1,8 +1,9 @@
 //! Replaces the contents of a data directory with a verified backup.
 //!
-//! The directory itself stays, because it may be a mount point. Its entries are moved to `replaced-TIME.partial`, which is then renamed
-//! to `replaced-TIME`, and the backup's entries are moved in. A marker with that name exists throughout, and keeps every other
-//! command from opening the directory. After a crash, the next restore moves a partial directory back, or continues after a complete one.
+//! The directory itself stays, because it may be a mount point. Its entries are moved to `replaced-TIME.partial`, which
+//! is then renamed to `replaced-TIME`, and the backup's entries are moved in. Throughout, a marker file contains that
+//! name and prevents all other commands from opening the directory. After a crash, the next restore moves the entries
+//! of a partial directory back, or continues if the move was complete.
 
 use std::fs::{self, File};
 use std::io;
@@ -31,7 +32,7 @@ pub struct Unpacked {
 }
 
 impl Unpacked {
-    /// Verifies a backup, using a temporary directory in `parent`.
+    /// Unpacks and verifies a backup, using a temporary directory in `parent`.
     pub fn open(file: &Path, parent: &Path) -> Result<Self, UserError> {
         Self::of(Archive::open(file)?, file, parent)
     }
@@ -47,18 +48,16 @@ impl Unpacked {
         Ok(Self { manifest, scratch })
     }
 
-    /// Returns the description of the backup.
     pub const fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Returns the directory with the backup's data.
     pub fn path(&self) -> PathBuf {
         self.scratch.data()
     }
 }
 
-/// A restore that holds the data directory and has not replaced anything yet.
+/// A prepared restore, which has locked the data directory but not yet replaced anything.
 pub struct Restore {
     unpacked: Unpacked,
     dir: PathBuf,
@@ -66,7 +65,7 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Locks the data directory, creating it if needed, and verifies the backup in it.
+    /// Locks the data directory, creating it if needed, then unpacks and verifies the backup inside it.
     pub fn prepare(file: &Path, dir: &Path) -> Result<Self, UserError> {
         let archive = Archive::open(file)?;
         directory::create(dir)?;
@@ -83,7 +82,6 @@ impl Restore {
         })
     }
 
-    /// Returns the backup.
     pub const fn unpacked(&self) -> &Unpacked {
         &self.unpacked
     }
@@ -109,13 +107,15 @@ impl Restore {
     }
 }
 
-/// Returns the directory with the data that a restore into `dir` rolls back, if there is any that can be read.
+/// Returns the directory with the data that a restore into `dir` would roll back, if there is any. After an interrupted
+/// restore, this is the directory that the data was moved to.
 pub fn current_data(dir: &Path) -> Option<PathBuf> {
     let current = marked(dir).ok()?.unwrap_or_else(|| dir.to_owned());
     layout::has_data(&current).then_some(current)
 }
 
-/// Refuses the superuser in another user's directory, whose daemon could not open the restored files.
+/// Rejects a restore by root into another user's directory, because that user's daemon could not open the restored
+/// files.
 fn check_owner(dir: &Path) -> io::Result<Result<(), UserError>> {
     let owner = fs::metadata(dir)?.uid();
     let writer = tempfile::tempfile_in(dir)?.metadata()?.uid();
@@ -129,7 +129,7 @@ fn check_owner(dir: &Path) -> io::Result<Result<(), UserError>> {
     Ok(Err(UserError::new(&codes::DATA_NOT_WRITABLE, message)))
 }
 
-/// Returns the directory that the marker of an unfinished restore names.
+/// Returns the directory named by the marker of an unfinished restore.
 fn marked(dir: &Path) -> io::Result<Option<PathBuf>> {
     let Some(name) = if_present(fs::read_to_string(dir.join(RESTORE_MARKER)))? else {
         return Ok(None);
@@ -144,7 +144,8 @@ fn partial(aside: &Path) -> PathBuf {
     name.into()
 }
 
-/// Empties the directory and leaves the marker in it. Returns the directory with the data from before the first attempt.
+/// Writes the restore marker and moves the existing data aside. Returns the directory with the data from before the
+/// first restore attempt.
 pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBuf>> {
     let name = format!("{REPLACED}{}", now.to_string().replace(['-', ':'], ""));
     let aside = dir.join(&name);
@@ -177,7 +178,7 @@ pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBu
     sync(dir).map(|()| Some(aside))
 }
 
-/// Moves data back that was only partly moved aside.
+/// Moves data back if it was only partly moved aside.
 fn undo_partial(dir: &Path) -> io::Result<()> {
     let Some(partial) = marked(dir)?
         .map(|aside| partial(&aside))
@@ -205,7 +206,7 @@ fn remove_empty_partials(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Durably moves those of the named entries that exist. Never overwrites one.
+/// Durably moves the named entries, skipping missing ones. Fails rather than overwrite an entry.
 fn move_entries(names: impl Iterator<Item = impl AsRef<Path>>, from: &Path, to: &Path) -> io::Result<()> {
     for name in names {
         let source = from.join(&name);

@@ -1,4 +1,4 @@
-//! A private temporary directory. If its process is killed, the next one that is created beside it removes it.
+//! Private temporary directories. One left by a killed process is removed when the next is created in the same parent.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -9,20 +9,19 @@ use tempfile::{Builder, NamedTempFile, TempDir};
 
 use crate::sqlite::directory;
 
-/// The start of the directory's name.
 pub(super) const PREFIX: &str = ".anthill-scratch-";
 
 /// The subdirectory for a copy of the data. It is created after the lock is taken.
 const DATA: &str = "data";
 
-/// The directory, which is removed when this is dropped.
+/// A temporary directory that is locked while in use and removed on drop.
 pub(super) struct Scratch {
     dir: TempDir,
     _lock: File,
 }
 
 impl Scratch {
-    /// Creates one in `parent`.
+    /// Creates a scratch directory in `parent`, after removing abandoned ones.
     pub(super) fn new(parent: &Path) -> io::Result<Self> {
         remove_abandoned(parent);
         let private = Permissions::from_mode(0o700);
@@ -31,18 +30,18 @@ impl Scratch {
             .permissions(private)
             .tempdir_in(parent)?;
         let lock = File::open(dir.path())?;
-        // Some network file systems cannot lock a directory. No other process can then take it for abandoned either.
+        // Some network file systems cannot lock a directory. But then no other process can mistake it for abandoned
+        // either.
         let _ = lock.try_lock();
         directory::private_folders().create(dir.path().join(DATA))?;
         Ok(Self { dir, _lock: lock })
     }
 
-    /// The directory for a copy of the data.
     pub(super) fn data(&self) -> PathBuf {
         self.dir.path().join(DATA)
     }
 
-    /// Creates a file with mode 600 beside the data.
+    /// Creates a temporary file with mode 600 in the scratch directory.
     pub(super) fn file(&self) -> io::Result<NamedTempFile> {
         NamedTempFile::new_in(self.dir.path())
     }

@@ -1,12 +1,13 @@
 //! Copies a data directory that may be in use, so that all references in the copy resolve.
 //!
-//! Blobs, uploads and bundles never change. Each is written before the row that refers to it, and removed after that row. They are
-//! copied before the databases are pinned and again right after, so the copy misses only one that was both created and removed
-//! between the two passes. The references are checked for that, and the databases are then pinned again.
+//! Blobs, uploads and bundles are immutable. Each is written before the row that refers to it, and removed after that
+//! row. They are copied before the databases are pinned by read transactions, and again right after, so the copy can
+//! miss only a file that was both created and removed between the two passes. The references are checked for this case,
+//! and the databases are then pinned again.
 //!
-//! The journal is pinned first, because a job's receipts and its idempotency key are written before its frames. The fleet's files are
-//! copied before the pin, because a certificate is written after the node's number in `knowledge.db`. The settings are copied last,
-//! because a job's policy is recorded after its first frame.
+//! The journal is pinned first, because a job's receipts and its idempotency key are written before its frames. The
+//! fleet's files are copied before pinning, because a certificate is written after the node's number in `knowledge.db`.
+//! The settings are copied last, because a job's policy is recorded after its first frame.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -36,7 +37,7 @@ use crate::sqlite::{creation, frames, schema};
 /// Maximum number of times that the databases are pinned.
 const ATTEMPTS_MAX: usize = 20;
 
-/// A summary of a copy.
+/// A summary of a copied data directory.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     pub(super) jobs: u64,
@@ -55,7 +56,7 @@ struct Pinned {
 pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
     schema::check_formats(dir)?;
     let uncopied = |error: io::Error| failure(&format!("copy `{}` to", dir.display()), copy, &error);
-    // The first pass may be long. It keeps the two around the pin short.
+    // This first pass may be slow, but it keeps the two passes around the pinning short.
     copy_immutable(dir, copy).map_err(uncopied)?;
     copy_fleet(dir, copy).map_err(uncopied)?;
     let mut missing_before = BTreeSet::new();
@@ -92,7 +93,7 @@ pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
     Ok(taken)
 }
 
-/// Opens all databases, and only then starts their transactions, so that they show nearly the same moment.
+/// Opens all databases and only then starts their read transactions, so that their snapshots are nearly simultaneous.
 fn pin(dir: &Path) -> Result<Vec<Pinned>, StoreError> {
     let refused = |error: rusqlite::Error| open_failure(dir, &error);
     let mut pinned = Vec::new();
@@ -107,7 +108,7 @@ fn pin(dir: &Path) -> Result<Vec<Pinned>, StoreError> {
     Ok(pinned)
 }
 
-/// Copies the blobs, bundles and uploads that the copy does not have yet, apart from those that are still being written.
+/// Copies the blobs, bundles and uploads that the copy does not have yet, skipping any that are still being written.
 fn copy_immutable(dir: &Path, copy: &Path) -> io::Result<()> {
     for tree in [BLOBS, BUNDLES, UPLOADS] {
         let mut groups = children(dir, Path::new(tree))?;
@@ -130,7 +131,7 @@ fn copy_immutable(dir: &Path, copy: &Path) -> io::Result<()> {
 /// Copies a file or an upload completely, or not at all. An upload is renamed before its files are removed.
 fn copy_whole(dir: &Path, copy: &Path, path: &Path) -> io::Result<()> {
     let source = dir.join(path);
-    // The handle keeps the inode's number from being reused.
+    // The open handle prevents the inode number from being reused.
     let (Some(_open), Ok(identity)) = (if_present(File::open(&source))?, OpenFile::at(source)) else {
         return Ok(());
     };
@@ -148,7 +149,7 @@ fn copy_fleet(dir: &Path, copy: &Path) -> io::Result<()> {
     files::copy(dir, copy, Path::new(FLEET))
 }
 
-/// Counts the jobs, and looks up every file that the pinned databases refer to.
+/// Counts the jobs, and finds the files that the pinned databases refer to but the copy lacks.
 fn survey(pinned: &[Pinned], dir: &Path, copy: &Path) -> Result<Taken, StoreError> {
     let mut taken = Taken::default();
     let mut missing = BTreeSet::new();
@@ -169,7 +170,7 @@ fn survey(pinned: &[Pinned], dir: &Path, copy: &Path) -> Result<Taken, StoreErro
     Ok(Taken { missing, ..taken })
 }
 
-/// Counts the jobs, and visits the uploads that the unfinished ones read. Damaged jobs are left to the verification.
+/// Counts the jobs, and visits the uploads that the unfinished ones read. Corrupt jobs are left to the integrity check.
 fn survey_jobs(
     journal: &Connection,
     dir: &Path,

@@ -1,7 +1,7 @@
-//! Recently used rows of conversations. A turn reads dozens, and each read of the file costs two switches of threads.
+//! A cache of recently used conversation rows. A turn reads dozens, and each database read costs two thread switches.
 //!
-//! Only the process that holds the data directory writes these spaces. It changes the cache while it holds the connection, so a caller that
-//! is cancelled leaves no stale row.
+//! Only the process that holds the data directory writes these spaces. It updates the cache while it holds the
+//! connection, so a cancelled caller leaves no stale row.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,10 +10,10 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace};
 
 const SPACES: [ControlSpace; 2] = [ControlSpace::Conversations, ControlSpace::ConversationLogs];
 
-/// The bytes after which the cache starts over.
+/// The size above which the cache is cleared.
 const BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The size of a row without its value.
+/// The estimated size of a row without its value.
 const ROW_BYTES: usize = 384;
 
 #[derive(Default)]

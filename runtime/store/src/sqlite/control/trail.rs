@@ -12,7 +12,7 @@ mod verification;
 
 pub use verification::verify_trail;
 
-/// The table as of format 2.
+/// The table's schema as of format 2.
 const TABLE: &str = "
     -- `principal` is the caller; `hash` is a hash over the row without its number.
     CREATE TABLE IF NOT EXISTS audit (
@@ -40,7 +40,7 @@ const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, 
 
 /// Creates the tables and chains the entries of format 2, within the caller's transaction.
 ///
-/// A link covers the stored hash of its row, so a row that was damaged before remains damaged.
+/// A link covers the stored hash of its row, so a row that was already corrupt is still detected.
 pub(super) fn set_up(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(TABLE)?;
     conn.execute_batch(CHAINS_TABLE)?;
@@ -64,7 +64,7 @@ pub(super) fn set_up(conn: &Connection) -> rusqlite::Result<()> {
     save(conn, &ends)
 }
 
-/// Runs a statement, and adds an entry if it changed a row: both or neither.
+/// Runs a statement and, if it changed a row, appends `entry` in the same transaction.
 pub(super) fn with_entry(
     conn: &Connection,
     entry: Option<&AuditEntry>,
@@ -73,7 +73,7 @@ pub(super) fn with_entry(
     let Some(entry) = entry else {
         return statement(conn);
     };
-    // The write lock is taken first, so that two processes never continue a chain from the same link.
+    // Take the write lock first, so that two processes never extend a chain from the same link.
     let tx = Transaction::new_unchecked(conn, TransactionBehavior::Immediate)?;
     let rows = statement(conn)?;
     if rows > 0 {
@@ -112,7 +112,7 @@ fn add(conn: &Connection, entry: &AuditEntry) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Returns the entries of a tenant, or all, the newest first: at most `rows_max`, with numbers below `before`.
+/// Returns up to `rows_max` entries with numbers below `before`, newest first, optionally for one tenant.
 pub(super) fn list(
     conn: &Connection,
     tenant: Option<&TenantId>,
@@ -142,7 +142,7 @@ pub(super) fn page(conn: &Connection, after: i64, rows_max: u32) -> rusqlite::Re
     query.query_map(params![after, rows_max], stored)?.collect()
 }
 
-/// Removes the entries from before a time, in a transaction of its own. Returns their number.
+/// Removes the entries older than `before` in a new transaction, and returns their number.
 pub(super) fn forget(conn: &Connection, before: Timestamp) -> rusqlite::Result<usize> {
     let tx = Transaction::new_unchecked(conn, TransactionBehavior::Immediate)?;
     let removed = retention::expire(conn, before)?;
@@ -177,7 +177,7 @@ fn save(conn: &Connection, ends: &Ends) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Verifies the entries that meet an SQL condition, which must select the oldest ones of each chain.
+/// Verifies the entries that match an SQL condition, which must select the oldest ones of each chain.
 fn walk(conn: &Connection, ends: &Ends, condition: &str, values: &[&dyn ToSql]) -> rusqlite::Result<Walk> {
     let mut walk = ends.walk();
     let sql = format!("SELECT {COLUMNS}, link FROM audit WHERE {condition} ORDER BY number");
@@ -199,7 +199,7 @@ fn stored(row: &Row<'_>) -> rusqlite::Result<StoredEntry> {
     })
 }
 
-/// Reads a text that damage may have made invalid. It then fails its hash.
+/// Reads a text column that corruption may have made invalid UTF-8. The row then fails its hash check.
 fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<String>> {
     let bytes = row.get_ref(column)?.as_bytes().ok();
     Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))

@@ -1,4 +1,4 @@
-//! The tables of the knowledge: facts by key, receipts by id and time.
+//! The schema and queries of the knowledge database: facts by key, receipts by ID and time.
 
 use std::path::Path;
 
@@ -14,10 +14,10 @@ use crate::sqlite::failure::read_failure;
 use crate::sqlite::options::StoreOptions;
 use crate::sqlite::{creation, formats, schema};
 
-/// Version of the tables.
+/// The schema version.
 pub(crate) const FORMAT: u32 = formats::KNOWLEDGE.known;
 
-/// About how much the removal of a receipt adds to the write-ahead log: a page of the index by ids.
+/// Approximate bytes that removing a receipt adds to the write-ahead log: one page of the ID index.
 const REMOVAL_BYTES: usize = 4096;
 
 const TABLES: &str = "
@@ -42,7 +42,7 @@ const TABLES: &str = "
 /// Selects the receipts of jobs that have no conclusion. The prefix is [`ReceiptId::EXTERNAL`].
 const IS_OPEN: &str = "conclusion IS NULL AND substr(receipt_id, 1, 6) <> x'006578746e00'";
 
-/// Opens the file for its one writer, and makes its tables where there are none.
+/// Opens the database for its single writer, and creates or upgrades its tables if necessary.
 pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
     creation::create(dir, KNOWLEDGE_FILE, make_tables)?;
     directory::sync(dir)?;
@@ -69,9 +69,9 @@ fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     tx.commit()
 }
 
-/// All formats have the same tables. Programs of format 1 would change facts without recording them in the undo log, and those of
-/// format 2 cannot read the receipts of external agents. Those of format 3 know neither the exact IDs of lessons nor the
-/// credit in receipts.
+/// Upgrades to the current format. All formats have the same tables, and the number only locks out older versions. A
+/// version that uses format 1 would change facts without recording them in the undo log. With format 2 it cannot read
+/// the receipts of external agents, and with format 3 it supports neither exact lesson IDs nor the credit in receipts.
 fn upgrade(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(&format!(
         "CREATE INDEX IF NOT EXISTS open_receipts ON receipts (at) WHERE {IS_OPEN}"
@@ -79,7 +79,7 @@ fn upgrade(conn: &Connection) -> rusqlite::Result<()> {
     conn.pragma_update(None, "user_version", FORMAT)
 }
 
-/// Opens the file for reading only; `None` where it has no tables yet.
+/// Opens the database read-only. Returns `None` if it has no tables yet.
 pub(super) fn open_to_read(path: &Path) -> Result<Option<Connection>, StoreError> {
     let conn = schema::open_to_read(path).map_err(|error| open_failure(path, &error))?;
     match schema::user_version(&conn).map_err(read_failure)? {
@@ -110,7 +110,7 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
             hash
         ])?;
     }
-    // The first end of a run stands.
+    // The first conclusion of a run wins.
     let mut conclude = tx.prepare_cached(
         "UPDATE receipts SET conclusion = ?2, end_hash = ?3 WHERE receipt_id = ?1 AND conclusion IS NULL",
     )?;
@@ -139,7 +139,7 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
     Ok(())
 }
 
-/// About how many bytes a batch adds to the write-ahead log.
+/// Estimates the bytes that a batch adds to the write-ahead log.
 pub(super) fn bytes(batch: &KnowledgeBatch) -> u64 {
     let facts = batch
         .facts
@@ -159,7 +159,7 @@ pub(super) fn bytes(batch: &KnowledgeBatch) -> u64 {
         .sum::<usize>() as u64
 }
 
-/// Every fact, in order of keys. One whose hash does not fit comes without its value.
+/// Returns all facts in key order. A fact that does not match its hash is returned without its value.
 pub(super) fn facts(conn: &Connection) -> Result<Vec<FactRow>, StoreError> {
     let mut query = conn
         .prepare("SELECT key, value, hash FROM facts ORDER BY key")
@@ -181,7 +181,6 @@ pub(super) fn facts(conn: &Connection) -> Result<Vec<FactRow>, StoreError> {
 
 const RECEIPT_COLUMNS: &str = "SELECT receipt_id, at, receipt, hash, conclusion, end_hash FROM receipts";
 
-/// One receipt.
 pub(super) fn receipt(conn: &Connection, receipt_id: ReceiptId) -> Result<Option<ReceiptRow>, StoreError> {
     let mut query = conn
         .prepare_cached(&format!("{RECEIPT_COLUMNS} WHERE receipt_id = ?1"))
@@ -192,7 +191,7 @@ pub(super) fn receipt(conn: &Connection, receipt_id: ReceiptId) -> Result<Option
     found.map_err(read_failure)?.transpose()
 }
 
-/// Receipts from a time on, oldest first.
+/// Returns the receipts from time `from` onwards, oldest first.
 pub(super) fn receipts_since(
     conn: &Connection,
     from: Timestamp,
@@ -202,7 +201,7 @@ pub(super) fn receipts_since(
     receipts(conn, order, from, rows_max)
 }
 
-/// Receipts of jobs from a time on that have no conclusion, newest first.
+/// Returns the receipts of jobs from time `from` onwards that have no conclusion, newest first.
 pub(super) fn open_receipts(
     conn: &Connection,
     from: Timestamp,
@@ -228,7 +227,7 @@ fn receipts(
     rows.map(|row| row.map_err(read_failure)).collect()
 }
 
-/// Reads a receipt of a list. A damaged one keeps only its id and time, so that it can still be deleted.
+/// Reads a receipt for a listing. A corrupt one is returned with only its ID and time, so that it can still be deleted.
 fn read_listed_receipt(row: &Row<'_>) -> rusqlite::Result<ReceiptRow> {
     if let Ok(Ok(receipt)) = read_receipt(row) {
         return Ok(receipt);
@@ -241,7 +240,7 @@ fn read_listed_receipt(row: &Row<'_>) -> rusqlite::Result<ReceiptRow> {
     })
 }
 
-/// A receipt, or where it is damaged.
+/// Reads a receipt. The inner error reports a checksum mismatch.
 fn read_receipt(row: &Row<'_>) -> rusqlite::Result<Result<ReceiptRow, StoreError>> {
     let id: [u8; 16] = row.get(0)?;
     let at: i64 = row.get(1)?;
@@ -289,7 +288,7 @@ fn end_hash(receipt_id: ReceiptId, conclusion: &[u8]) -> [u8; 8] {
     ]))
 }
 
-/// Eight bytes of a hash: enough against decay of the disk, which is all that it is for.
+/// Truncates a hash to eight bytes, which is enough for its only purpose of detecting bit rot.
 fn short(digest: &Digest) -> [u8; 8] {
     let mut short = [0; 8];
     short.copy_from_slice(&digest.as_bytes()[..8]);

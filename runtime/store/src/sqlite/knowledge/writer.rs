@@ -1,4 +1,4 @@
-//! The thread that makes batches durable: many in one transaction, with one sync.
+//! The knowledge writer thread, which commits many batches in one transaction with one sync.
 
 use std::fs;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -25,14 +25,15 @@ struct Command {
     reply: oneshot::Sender<Answer>,
 }
 
-/// The way into the writer's queue.
+/// The sending side of the writer's queue.
 pub(super) struct WriterHandle {
     queue: RwLock<Option<SyncSender<Command>>>,
     health: Arc<Health>,
 }
 
 impl WriterHandle {
-    /// Queues a batch; its answer comes when it is durable. A full queue refuses at once.
+    /// Queues a batch, and returns a receiver that is notified once it is durable. Fails immediately if the queue is
+    /// full.
     pub(super) fn queue(&self, batch: KnowledgeBatch) -> Result<oneshot::Receiver<Answer>, KnowledgeError> {
         self.health.check().map_err(meaning)?;
         let queue = self.queue.read().unwrap_or_else(PoisonError::into_inner);
@@ -45,13 +46,13 @@ impl WriterHandle {
         }
     }
 
-    /// Lets the writer finish what is queued and end.
+    /// Closes the queue. The writer finishes the queued batches and exits.
     pub(super) fn close(&self) {
         self.queue.write().unwrap_or_else(PoisonError::into_inner).take();
     }
 }
 
-/// The thread's own state.
+/// The state of the writer thread.
 pub(super) struct Writer {
     conn: Connection,
     file: OpenFile,
@@ -82,7 +83,7 @@ impl Writer {
         (writer, handle)
     }
 
-    /// Works until the queue is closed or a write fails.
+    /// Runs until the queue is closed or a write fails.
     pub(super) fn run(mut self) {
         while let Ok(first) = self.queue.recv() {
             let group = self.gather(first);
@@ -100,7 +101,7 @@ impl Writer {
             let answer = written.map_err(|_| meaning(self.health.gone()));
             let is_over = answer.is_err();
             for command in group {
-                // A caller that is gone by now reads it back.
+                // A failed send is ignored: a caller that has stopped waiting can read the outcome back.
                 let own = answer.clone().and_then(|scrubbed| match command.batch.scrub {
                     Some(_) => scrubbed.map_err(meaning),
                     None => Ok(()),
@@ -108,7 +109,7 @@ impl Writer {
                 let _ = command.reply.send(own);
             }
             if is_over {
-                // The log holds everything acknowledged; over a disk that has just failed it stays as it is.
+                // The log holds everything that was acknowledged. Do not checkpoint it on a disk that has just failed.
                 let kept = rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
                 let _ = self.conn.set_db_config(kept, true);
                 return;
@@ -121,14 +122,15 @@ impl Writer {
         }
     }
 
-    /// Writes the file anew where it was deleted: the engine would write on to it, and the next start would know nothing. Fails
-    /// where another file is in its place, for what the node holds in memory is not what that one says.
+    /// Recreates the file if it was deleted, because `SQLite` would keep writing to the unlinked file and the next
+    /// start would find no knowledge. Fails if another file has replaced it, because the node's in-memory state would
+    /// not match that file.
     fn restore(&mut self) -> Result<(), StoreError> {
         if !self.file.is_gone() {
             return Ok(());
         }
         if self.file.is_replaced() {
-            // What is left in the log would be taken for pages of the other file.
+            // Empty the log, or its pages would be applied to the other file.
             let _ = schema::checkpoint(&self.conn, "TRUNCATE");
             return Err(stopped(format!(
                 "`{KNOWLEDGE_FILE}` was replaced by another file"
@@ -168,11 +170,12 @@ impl Writer {
             tables::write(&tx, &command.batch)?;
         }
         tx.commit()?;
-        // Small rows with random keys each change a page, so only the file tells how much the log has grown.
+        // Each small row with a random key changes a whole page, so only the file size shows how much the log has
+        // grown.
         let log = fs::metadata(self.file.directory().join(LOG_FILE));
         if !log.is_ok_and(|log| log.len() <= self.options.checkpoint_bytes) {
-            // The first commit after a complete checkpoint cuts the file to this size. If a reader holds the checkpoint back, that
-            // commit tries again.
+            // The first commit after a complete checkpoint truncates the file to this size. If a reader blocks the
+            // checkpoint, that commit tries again.
             let bytes_max = i64::try_from(self.options.checkpoint_bytes).unwrap_or(i64::MAX);
             self.conn
                 .pragma_update_and_check(None, "journal_size_limit", bytes_max, |_| Ok(()))?;

@@ -12,7 +12,7 @@ use crate::listing::{add_open, calls_max};
 use crate::sqlite::views::calls;
 
 impl Reader {
-    /// Returns the ledger entries that pass the filter, by job and position.
+    /// Returns the ledger entries that match the filter, ordered by job and position.
     pub(crate) fn calls(&self, mut filter: CallFilter, tables: Tables) -> Result<Vec<CallRow>, StoreError> {
         filter.rows_max = calls_max(&filter);
         let folded = |folded: Folded| {
@@ -58,7 +58,7 @@ impl Reader {
         Ok(open)
     }
 
-    /// Reads the tables for the jobs whose rows are current. Also returns the other jobs, which the caller must fold.
+    /// Queries the tables for the jobs whose rows are current. Also returns the other jobs, which the caller must fold.
     fn current<T: Default>(
         &self,
         tables: Tables,
@@ -69,7 +69,7 @@ impl Reader {
         {
             return Ok((rows, BTreeSet::new()));
         }
-        // Determined first, so that a job that the projector catches up with meanwhile is counted once.
+        // Determine these first, so that a job that is projected in between is counted once.
         let lagging: BTreeSet<JobId> = self.lagging()?.iter().map(|lease| lease.job_id).collect();
         let is_current = |job_id| !lagging.contains(&job_id) && !self.is_gone(job_id);
         if let Some(rows) = self.look(|views| listed(views, &is_current)) {

@@ -28,7 +28,7 @@ pub(super) fn write(conn: &Connection, call: &CallRow) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Returns the first `filter.rows_max` rows that pass the filter, of the jobs that `is_current` accepts.
+/// Returns the first `filter.rows_max` matching rows of the jobs that `is_current` accepts.
 pub(crate) fn list(
     conn: &Connection,
     filter: &CallFilter,
@@ -88,7 +88,7 @@ fn list_sql(filter: &CallFilter) -> String {
     )
 }
 
-/// Counts the calls that wait for a person, of the jobs that `is_current` accepts.
+/// Counts the calls that wait for a person, by tenant, in the jobs that `is_current` accepts.
 pub(crate) fn open(
     conn: &Connection,
     is_current: impl Fn(JobId) -> bool,

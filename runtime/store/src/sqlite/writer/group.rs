@@ -1,7 +1,7 @@
-//! One group of appends within its transaction.
+//! Applies a group of write operations within one transaction.
 //!
-//! The heads that the group moves are the writer's own. That is safe because a group that fails ends the writer, and
-//! with it every head that ran ahead of the disk.
+//! A group updates the writer's cached heads directly. That is safe because a failed group stops the writer, which
+//! discards any head that is ahead of the disk.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -23,22 +23,23 @@ use crate::sqlite::sweep::{self, Piece};
 use crate::sqlite::views::HourlyCosts;
 use crate::tail::Appended;
 
-/// About what a row takes beside its body, with its part of the indexes.
+/// Approximate overhead of a row beyond its payload, including its index entries.
 const ROW_BYTES: u64 = 100;
 
-/// A job of which a group has changed something.
+/// A pending update of a job's lease row.
 struct Moved {
-    /// Epoch and last frame, as its row still holds them.
+    /// The epoch and last sequence number that the row still holds.
     before: (u64, u64),
-    /// About how many bytes it takes since then.
+    /// Approximate number of bytes that the group has added to the job.
     bytes: u64,
 }
 
-/// A group under way. Answers are verdicts; errors are failures of the disk, which end the writer.
+/// A group commit in progress. In its methods' results, the inner error rejects one operation, and the outer error is a
+/// disk failure that stops the writer.
 pub(super) struct Group<'a> {
     conn: &'a Connection,
     heads: &'a mut HashMap<JobId, LeaseRow>,
-    /// Whether bodies may go.
+    /// Whether a sweep may delete blobs.
     has_removed: &'a mut bool,
     moved: HashMap<JobId, Moved>,
     report: Report,
@@ -59,7 +60,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Carries one piece of work out. The answer holds once the transaction is durable.
+    /// Executes one operation. Its result is valid only once the transaction is durable.
     pub(super) fn take(&mut self, work: Work) -> Result<Answer, StoreError> {
         let answer = match work {
             Work::Append(append) => self.append(&append)?,
@@ -81,7 +82,8 @@ impl<'a> Group<'a> {
         Ok(answer)
     }
 
-    /// Moves the lease rows on. Each must still hold what this writer believes: the fence of last resort.
+    /// Updates the lease rows. Each must still hold the values that this writer expects, which is the fence of last
+    /// resort.
     pub(super) fn finish(mut self) -> Result<Report, StoreError> {
         for (job_id, Moved { before, bytes }) in std::mem::take(&mut self.moved) {
             let lease = self.heads.get(&job_id).expect("a job that moved has a head");
@@ -125,8 +127,8 @@ impl<'a> Group<'a> {
         let mut size = ROW_BYTES + append.body.len() as u64;
         for blob in &append.blobs {
             let is_new = blobs::insert(self.conn, blob).map_err(|error| write_failure(&error))?;
-            // The first frame brings the files of the bundle, which many jobs share. Every other body counts for each job that
-            // brings it, so that it still counts when one of them is removed.
+            // The first frame includes the bundle's files, which many jobs share, so they count only if new. Any other
+            // blob counts for every job that includes it, so that it still counts after one of them is removed.
             if is_new || header.seq > 1 || append.events.iter().any(JobEvent::brings_workspace) {
                 size += ROW_BYTES + blob.disk_bytes() as u64;
             }
@@ -149,7 +151,7 @@ impl<'a> Group<'a> {
         Ok(Ok(Written::Done))
     }
 
-    /// A body that an append takes over and that has gone with its job since the caller has found it.
+    /// Returns a reused output whose blob has been deleted with its job since the caller looked it up.
     fn missing(&self, append: &PreparedAppend) -> rusqlite::Result<Option<Digest>> {
         if *self.has_removed {
             for digest in &append.taken_over {
@@ -161,7 +163,7 @@ impl<'a> Group<'a> {
         Ok(None)
     }
 
-    /// Keeps the bodies that an append names, also where a removed job has named them.
+    /// Protects the blobs that an append references from the sweep, even if a removed job has released them.
     fn keep_bodies(&self, append: &PreparedAppend) -> rusqlite::Result<()> {
         if *self.has_removed {
             let brought = append.blobs.iter().map(PreparedBlob::digest);
@@ -184,7 +186,7 @@ impl<'a> Group<'a> {
         leases::remove(self.conn, job_no).map_err(|error| write_failure(&error))?;
         removed::add_all(self.conn, costs).map_err(|error| write_failure(&error))?;
         self.heads.remove(&job_id);
-        // A lease that was taken in the same group has no row any more that could be moved on.
+        // The job may have been leased in this same group, but it no longer has a row to update.
         self.moved.remove(&job_id);
         *self.has_removed = true;
         self.report.has_removed = true;
@@ -244,7 +246,7 @@ impl<'a> Group<'a> {
         Ok(Ok(Written::Done))
     }
 
-    /// The job's head, from memory or from its row.
+    /// Returns the job's lease row from the cache, loading it if necessary.
     fn head(&mut self, job_id: JobId) -> Result<Option<&LeaseRow>, StoreError> {
         match self.heads.entry(job_id) {
             Entry::Occupied(entry) => Ok(Some(entry.into_mut())),

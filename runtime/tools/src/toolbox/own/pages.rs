@@ -1,11 +1,11 @@
-//! Pages that tools read over HTTP: from listed hosts alone, and over the public network alone.
+//! HTTP requests for tools, restricted to listed hosts and public addresses.
 //!
-//! The client follows no redirect by itself: each one is held to the list again, and only the host of the tool's own
-//! URL is sent its secrets. Names of hosts are looked up here, so the client connects to the addresses that were
-//! checked. A page of a private network can be read where the list has its address, or the operator allows its name.
+//! Redirects are followed manually: each is checked against the host list, and secrets are sent only to the origin of
+//! the tool's URL. Host names are resolved here, so the client connects to the addresses that were checked. A private
+//! address is reachable only if the list contains that address, or the operator allows its name.
 //!
-//! A page is only read, so an error that may pass counts as an unknown outcome: the next attempt asks again. Writes
-//! obey the same address rules; see [`sends`].
+//! A read has no side effects, so a transient error counts as an unknown outcome and the next attempt repeats the
+//! request. Writes follow the same address rules; see [`sends`].
 
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
@@ -36,21 +36,17 @@ use super::{Patience, RESULT_BYTES_MAX, beginning_of_failure, too_long};
 mod names;
 mod sends;
 
-/// How often a page may lead to another one.
 const HOPS_MAX: usize = 5;
 
-/// The HTTP clients of tools.
+/// The HTTP clients that tools use.
 pub(super) struct Pages {
-    /// Made with the first page that is read.
     client: OnceLock<Result<Client, String>>,
-    /// The client for writes, created with the first one.
     sender: OnceLock<Result<Client, String>>,
-    /// Looks names of hosts up.
     names: Arc<dyn Resolve>,
     rules: NetworkRules,
 }
 
-/// Names of headers and their values.
+/// Header names with their secret values.
 type Secrets = Vec<(String, String)>;
 
 /// A request that is ready to send.
@@ -59,7 +55,6 @@ pub(super) struct Request<'a> {
     url: Url,
     /// Headers for the host of `url` only.
     headers: HeaderMap,
-    /// Removes the secrets among them from responses.
     redactor: Redactor,
 }
 
@@ -74,7 +69,7 @@ impl<'a> Request<'a> {
     ) -> Result<Self, ToolOutput> {
         check_host(&url, call, rules)?;
         let secrets = secrets(call, vault).await?;
-        // `Bearer TOKEN` may come back without its first word.
+        // A response may echo the token of `Bearer TOKEN` without the scheme.
         let parts = secrets.iter().flat_map(|(name, value)| {
             let last = value.rsplit(' ').next().unwrap_or_default();
             [(name.as_str(), value.as_str()), (name.as_str(), last)]
@@ -91,14 +86,13 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Adds the header that carries an idempotency key.
     pub(super) fn add_key(&mut self, name: &str, key: &str) -> Result<(), ToolOutput> {
         self.headers
             .extend(headers(&vec![(name.to_owned(), key.to_owned())])?);
         Ok(())
     }
 
-    /// Redacts the text of a failure, then shortens it.
+    /// Redacts a failure message, then truncates it.
     fn failure(&self, text: &str) -> String {
         beginning_of_failure(&self.redactor.text(text))
     }
@@ -142,7 +136,7 @@ impl Pages {
         }
     }
 
-    /// What a page says for these arguments, without the secrets that were sent.
+    /// Fetches the tool's URL for these arguments, and returns the body with secrets redacted.
     pub(super) async fn read(
         &self,
         page: &HttpCall,
@@ -170,8 +164,8 @@ impl Pages {
         }
     }
 
-    /// Reads the page of a probe; `None` if its own URL responds with 404. A 404 after a redirect is a failure, because it
-    /// may come from a login page and says nothing about the write.
+    /// Fetches a probe's URL. Returns `None` if that URL itself responds with 404. A 404 after a redirect is a failure,
+    /// because it may come from a login page and proves nothing about the write.
     pub(super) async fn probe(&self, request: &Request<'_>) -> Result<Option<String>, ToolOutput> {
         let followed = self.follow(request).await;
         let (response, hops) = followed.map_err(|output| request.redacted(output))?;
@@ -203,7 +197,7 @@ impl Pages {
         )))
     }
 
-    /// The settings that both clients share.
+    /// Returns a builder with the settings that both clients share.
     fn builder(&self) -> Result<ClientBuilder, String> {
         let builder = Client::builder()
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
@@ -217,7 +211,8 @@ impl Pages {
     }
 }
 
-/// Returns a client that obeys the address rules of tools. It retries no request, and follows only these redirects.
+/// Returns a client that enforces the address rules for tools. It never retries, and follows redirects only as
+/// `redirects` allows.
 pub fn http_client(rules: &NetworkRules, redirects: Option<Policy>) -> Result<Client, String> {
     built(
         Pages::under(rules)
@@ -233,7 +228,7 @@ fn built(builder: ClientBuilder) -> Result<Client, String> {
     builder.build().map_err(|error| error.to_string())
 }
 
-/// Uses the cryptography that an embedding application has installed, if any, and installs none.
+/// Uses the crypto provider that an embedding application has installed, if any. Never installs one.
 fn tls() -> Result<ClientConfig, rustls::Error> {
     let installed = CryptoProvider::get_default().cloned();
     let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));
@@ -243,7 +238,7 @@ fn tls() -> Result<ClientConfig, rustls::Error> {
     Ok(config)
 }
 
-/// The failure for a URL that cannot be requested. Its text may repeat arguments of any length.
+/// Returns the failure for an invalid URL. The message is truncated, because it may include arguments of any length.
 pub(super) fn invalid(text: &str) -> ToolOutput {
     ToolOutput::failure(beginning_of_failure(text))
 }
@@ -254,7 +249,7 @@ fn check_host(url: &Url, call: &HttpCall, rules: &NetworkRules) -> Result<(), To
         .map_or(Ok(()), |refusal| Err(ToolOutput::failure(refusal)))
 }
 
-/// The values that a page's headers take from elsewhere.
+/// Loads the secret values of a call's headers from the vault.
 async fn secrets(page: &HttpCall, vault: &Arc<dyn Vault>) -> Result<Secrets, ToolOutput> {
     if page.headers.is_empty() {
         return Ok(Secrets::new());
@@ -291,7 +286,6 @@ fn headers(secrets: &Secrets) -> Result<HeaderMap, ToolOutput> {
     secrets.iter().map(header).collect()
 }
 
-/// Where an answer leads, if it does.
 fn leads_to(url: &Url, response: &Response) -> Option<Url> {
     let location = response.headers().get(LOCATION)?.to_str().ok()?;
     response
@@ -310,7 +304,7 @@ async fn read_body(mut response: Response, bytes: &mut Vec<u8>) -> reqwest::Resu
     Ok(())
 }
 
-/// The text of an answer, read up to its bound.
+/// Reads and decodes a response body. Fails if the status is not a success or the body exceeds the size limit.
 async fn text_of(response: Response, redactor: &Redactor) -> Result<String, ToolOutput> {
     let status = response.status();
     let encoding = encoding_of(response.headers());
@@ -321,12 +315,12 @@ async fn text_of(response: Response, redactor: &Redactor) -> Result<String, Tool
         return Err(if status.is_success() {
             too_long()
         } else {
-            // What was read may end with half of a secret, so none of it is told.
+            // The partial body may end with part of a secret, so omit all of it.
             refused(status, &format!("more than {RESULT_BYTES_MAX} bytes"))
         });
     }
     if !status.is_success() {
-        // JSON may write a secret in escapes, and is known for JSON only where nothing stands before it.
+        // Redact before adding a prefix: JSON may escape a secret, and is only recognized at the start of a text.
         return Err(refused(status, &redactor.text(&String::from_utf8_lossy(&bytes))));
     }
     encoding::decode(&bytes, encoding).ok_or_else(|| {
@@ -334,12 +328,12 @@ async fn text_of(response: Response, redactor: &Redactor) -> Result<String, Tool
     })
 }
 
-/// A receiver's "not now".
+/// A server's request to retry later.
 struct Postponement {
     wait: Option<Duration>,
 }
 
-/// Returns whether a response says that nothing was done, and that a later try may succeed.
+/// Returns `Some` if a response indicates that nothing was done and that a later attempt may succeed.
 fn postponement(response: &Response) -> Option<Postponement> {
     let header = |name: &str| response.headers().get(name)?.to_str().ok();
     let now = SystemClock::new().now();
@@ -352,7 +346,7 @@ fn postponement(response: &Response) -> Option<Postponement> {
         _ if should_retry == Some("false") => false,
         425 | 429 => true,
         403 => asked.or(reset).is_some(),
-        // A 503 without a wait may come from a proxy that has forwarded the request.
+        // A 503 without a retry delay may come from a proxy that has already forwarded the request.
         503 => asked.is_some(),
         400..=407 | 409..=499 => asked.is_some() || should_retry == Some("true"),
         _ => false,
@@ -362,7 +356,7 @@ fn postponement(response: &Response) -> Option<Postponement> {
     })
 }
 
-/// An answer without the page.
+/// Returns the output for an error status. The outcome is unknown for 408, 429 and 5xx.
 fn refused(status: StatusCode, said: &str) -> ToolOutput {
     let text = format!("the server responded with status {status}: {}", said.trim());
     let is_busy = matches!(
@@ -376,7 +370,7 @@ fn refused(status: StatusCode, said: &str) -> ToolOutput {
     }
 }
 
-/// The encoding that an answer says it has.
+/// Returns the charset of the `Content-Type` header, defaulting to UTF-8.
 fn encoding_of(headers: &HeaderMap) -> Encoding {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let kind = kind.unwrap_or_default().to_ascii_lowercase();
@@ -388,8 +382,8 @@ fn encoding_of(headers: &HeaderMap) -> Encoding {
     label.and_then(encoding::by_label).unwrap_or(Encoding::Utf8)
 }
 
-/// What has become of a request without an answer, with the causes, which say more than the error itself, and without
-/// its URL.
+/// Returns the output for a transport error. It omits the URL and lists the error's sources, which are more informative
+/// than the error itself.
 fn lost(error: &reqwest::Error) -> ToolOutput {
     let mut causes = String::new();
     let mut is_private = false;
@@ -406,7 +400,7 @@ fn lost(error: &reqwest::Error) -> ToolOutput {
     };
     let text = format!("{what}{causes}");
     if is_private {
-        // Another attempt would be refused as well.
+        // Another attempt would also be rejected.
         ToolOutput::failure(text)
     } else {
         ToolOutput::unknown(text)

@@ -1,4 +1,4 @@
-//! Runs the program of a tool or probe: the arguments go to its input, and its output is the result.
+//! Runs the program of a tool or probe. The arguments go to its standard input, and its standard output is the result.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use super::{RESULT_BYTES_MAX, beginning_of_failure, shortened, too_long};
 /// The exit code with which a write reports that it changed nothing: `EX_DATAERR` of `sysexits.h`.
 const REJECTED: i32 = 65;
 
-/// Starts a program. It learns nothing about the task except its span, so that its result depends only on its arguments.
+/// Starts a program. It receives nothing about the task except the trace span, so that its result depends only on its
+/// arguments.
 pub(super) async fn start(
     programs: &Arc<dyn Programs>,
     program: &Program,
@@ -37,7 +38,7 @@ pub(super) async fn start(
     })
 }
 
-/// Returns the result of a program that only reads.
+/// Runs a read-only program to completion and returns its result.
 pub(super) async fn read(mut process: Box<dyn Process>, input: String) -> Result<String, ToolOutput> {
     let mut said = Vec::new();
     let Heard::Ended(exit) = collect(&mut *process, input, &mut said).await else {
@@ -55,7 +56,7 @@ pub(super) async fn read(mut process: Box<dyn Process>, input: String) -> Result
     Ok(text.trim_end().to_owned())
 }
 
-/// Returns the outcome of a program that writes.
+/// Runs a write's program to completion and returns the outcome.
 pub(super) async fn send(mut process: Box<dyn Process>, args: &Value) -> WriteOutcome {
     let mut said = Vec::new();
     let mut heard = collect(&mut *process, format!("{args}\n"), &mut said).await;
@@ -70,14 +71,14 @@ pub(super) async fn send(mut process: Box<dyn Process>, args: &Value) -> WriteOu
         }
     };
     match exit.code {
-        // A child that was killed may have been doing the work.
+        // A child process that was killed may have been performing the write.
         Some(0) if !exit.is_cut => WriteOutcome::Done(shortened(String::from_utf8_lossy(&said).trim_end())),
         Some(REJECTED) if !exit.is_cut => WriteOutcome::NoEffect(failure(&exit, &said)),
         _ => WriteOutcome::Unknown(failure(&exit, &said)),
     }
 }
 
-/// Passes the input and collects output until the program ends or exceeds the limit. Returns the last event.
+/// Sends the input and collects output until the program exits or exceeds the size limit. Returns the last event.
 async fn collect(process: &mut dyn Process, input: String, said: &mut Vec<u8>) -> Heard {
     let mut told = Told {
         bytes: input.into_bytes(),

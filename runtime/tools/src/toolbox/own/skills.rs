@@ -1,4 +1,5 @@
-//! The tools of Agent Skills. A path only selects one of the bundle's stored files, and never reaches the disk by itself.
+//! The tools for Agent Skills. A path only selects one of the bundle's stored files, and is never used directly on
+//! disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +14,14 @@ use crate::toolbox::output::OUTPUT_BYTES_MAX;
 /// The file with a skill's instructions.
 const INSTRUCTIONS: &str = "SKILL.md";
 
-/// Runs a command in the directory that is its first argument, because skills name files and modules relative to it. Validators
-/// report on either stream, so both are kept.
+/// A shell script that runs a command in the directory given as its first argument, because skills refer to files and
+/// modules relative to it. Validators report on stdout or stderr, so both are captured.
 const IN_DIRECTORY: &str = r#"cd "$0" && export PYTHONPATH="$PWD" && exec "$@" 2>&1"#;
 
 /// Maximum size of a script's arguments. A command that cannot be started would pause the whole job.
 const ARGUMENTS_BYTES_MAX: usize = 16 * 1024;
 
-/// Returns a page of a skill's file, or all the rest for a caller that `needs_whole`.
+/// Returns one page of a skill's file, or the whole remainder if `needs_whole` is set.
 pub(super) fn read(
     texts: &BTreeMap<String, String>,
     args: &Value,
@@ -46,7 +47,7 @@ pub(super) fn read(
     ))
 }
 
-/// Returns a file of a skill. The instructions come with a list of the other files.
+/// Returns a skill's file. The instructions are followed by a list of the other files.
 fn file(texts: &BTreeMap<String, String>, args: &Value) -> Result<String, ToolOutput> {
     let (name, path) = target(args);
     let prefix = format!("{name}/");
@@ -89,7 +90,7 @@ pub(super) async fn run(
         )));
     };
     let interpreter = match path.rsplit_once('.').map(|(_, ending)| ending) {
-        // A first line that ends in CR LF names no interpreter.
+        // Prefer the extension, because a shebang line that ends in CRLF does not work.
         Some("py") => Some("python3"),
         Some("js" | "mjs" | "cjs") => Some("node"),
         _ if script.bytes().starts_with(b"#!") => None,

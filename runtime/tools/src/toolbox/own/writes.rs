@@ -1,6 +1,8 @@
-//! Sends or probes one call of a write tool. Nothing here retries: the job's ledger decides what may be repeated.
+//! Sends or probes one call of a write tool. Nothing here retries: the job's effect ledger decides what may be
+//! repeated.
 //!
-//! Only `success` can say that a result is a failure. A write stays done if its result does not fit its contract.
+//! Only the tool's `success` condition can turn a result into a failure. A write counts as done even if its result
+//! violates its contract.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,7 +28,7 @@ struct Write<'a> {
 }
 
 impl OwnToolRunner {
-    /// Sends a call or runs its probe.
+    /// Sends a call or runs its probe, depending on `step`.
     pub(in super::super) async fn write(
         &self,
         context: &ToolContext,
@@ -60,7 +62,7 @@ impl OwnToolRunner {
 }
 
 impl Write<'_> {
-    /// Applies the patch of the workspace, if it is the one that the call shows.
+    /// Applies the workspace's patch, provided that it matches the patch in the call's arguments.
     async fn apply(&self, directory: PathBuf) -> Result<WriteOutcome, ToolOutput> {
         let copy = self.context.workspace.clone();
         let copy = copy.ok_or_else(|| ToolOutput::failure("the job has no workspace"))?;
@@ -98,7 +100,7 @@ impl Write<'_> {
                     sent.unwrap_or_else(|timeout| WriteOutcome::Unknown(timeout.text))
                 }
                 Err(failure) if failure.concerns_job => return Err(ToolOutput::not_begun(failure)),
-                // Starting it panicked, possibly after the process was created.
+                // The start panicked, possibly after the process was created.
                 Err(failure) => WriteOutcome::Unknown(failure.detail),
             },
             ToolRun::Http(http) => {
@@ -146,7 +148,7 @@ impl Write<'_> {
         )
     }
 
-    /// Runs the probe. An error means that it gave no answer.
+    /// Runs the probe. An error means that the outcome is still unknown.
     async fn probe(&self) -> Result<WriteOutcome, ToolOutput> {
         let args = &self.call.args;
         let probe = self.tool.probe.as_ref();
@@ -177,8 +179,8 @@ impl Write<'_> {
         }
     }
 
-    /// Starts a program with the key in its environment. No timeout applies, because abandoning the start would leave a
-    /// process that runs after its outcome was reported.
+    /// Starts a program with the idempotency key in its environment. No timeout applies, because abandoning the start
+    /// would leave a process running after its outcome was reported.
     async fn start(&self, program: &Program) -> Result<Box<dyn Process>, AgentFailure> {
         let name = match self.tool.run {
             ToolRun::Http(_) => Some(page_url::KEY_VARIABLE.into()),
@@ -189,7 +191,7 @@ impl Write<'_> {
         programs::start(host, program, self.context, variables.into_iter().collect()).await
     }
 
-    /// Prepares a request with the key in its URL and header.
+    /// Prepares a request with the idempotency key in its URL and header.
     async fn request<'a>(&self, http: &'a HttpCall) -> Result<Request<'a>, ToolOutput> {
         let key = self.context.call_id.to_string();
         let mut values = self.call.args.as_object().cloned().unwrap_or_default();
@@ -215,7 +217,7 @@ impl Write<'_> {
     }
 }
 
-/// Whether a probe's result says that the write took effect.
+/// Whether a probe's result, at the JSON pointer `at`, shows that the write took effect.
 fn is_yes(text: &str, at: &str) -> Result<bool, String> {
     let result: Value = serde_json::from_str(text).map_err(|error| format!("expected JSON ({error})"))?;
     match result.pointer(at) {

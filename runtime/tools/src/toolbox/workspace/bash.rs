@@ -1,4 +1,4 @@
-//! `bash`, and other programs that run in a directory with a workspace's files.
+//! Runs the `bash` tool and other programs in a directory with a workspace's files.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,13 +22,14 @@ use anthill_documents::workspace::tree::{Changes, Tree};
 /// Maximum length of a command. Linux limits one argument to 128 KiB.
 const COMMAND_BYTES_MAX: usize = 100_000;
 
-/// Time limit of a command that sets none.
+/// Default timeout of a command.
 const SECONDS_DEFAULT: u32 = 120;
 
-/// Bytes shown of the start and of the end of a long output. Errors and summaries come last.
+/// Bytes shown from the start and from the end of a long output. The end gets more, because errors and summaries come
+/// last.
 const SHOWN_BYTES: [usize; 2] = [4 * 1024, 12 * 1024];
 
-/// Maximum number of changed files that are named.
+/// Maximum number of changed files that the output names.
 const NAMED_FILES_MAX: usize = 20;
 
 /// Arguments of `bash`.
@@ -47,25 +48,25 @@ pub(super) struct Bash {
     _description: Option<String>,
 }
 
-/// Runs the programs of one copy.
+/// Runs the programs of one working copy.
 pub(super) struct Shell {
     /// The limits and permissions of commands.
     settings: Program,
     pub(super) project: Arc<Project>,
     programs: Arc<dyn WorkspacePrograms>,
-    /// The directory of the last command. A call takes it out, so one that is cut off leaves nothing behind.
+    /// The environment of the last command. A call takes it while running, so a cancelled call leaves no stale state.
     site: Mutex<Option<Site>>,
     /// Whether commands may have run on this copy before.
     is_used: AtomicBool,
 }
 
-/// A program with the directory that lives as long as it does.
+/// A process with its environment, which must live as long as the process.
 struct AtSite {
     process: Box<dyn Process>,
     _site: Site,
 }
 
-/// The start and the end of a command's output.
+/// The head and tail of a command's output.
 #[derive(Default)]
 struct Output {
     start: Vec<u8>,
@@ -94,7 +95,7 @@ impl Shell {
         }
     }
 
-    /// Returns a shell with the same settings and its own directory.
+    /// Returns a shell with the same settings and a separate directory.
     pub(super) fn another(&self, is_used: bool) -> Self {
         Self {
             is_used: is_used.into(),
@@ -158,7 +159,7 @@ impl Shell {
         kept: Option<Site>,
         files: &Tree,
     ) -> Result<(Box<dyn Process>, Site), String> {
-        // An ignored file may be in the way in the old directory.
+        // If an ignored file blocks the update of the old directory, use a new one.
         let kept = kept.and_then(|site| site.update(files).ok());
         let mut site = kept
             .map_or_else(|| self.check_out(files), Ok)
@@ -178,7 +179,7 @@ impl Shell {
         Ok((process.map_err(|failure| failure.detail)?, site))
     }
 
-    /// Starts a program with a directory of its own.
+    /// Starts a check's program in a fresh directory.
     pub(super) fn start(
         &self,
         tree: &Tree,
@@ -210,7 +211,7 @@ impl Process for AtSite {
 }
 
 impl Output {
-    /// Collects output until the command ends. The error says how it failed.
+    /// Collects output until the command exits. An error describes how it failed.
     async fn collect(&mut self, process: &mut dyn Process) -> Result<(), String> {
         loop {
             let told = Told {

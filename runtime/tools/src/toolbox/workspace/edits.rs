@@ -1,4 +1,5 @@
-//! `write_file`, `edit_file` and `show_changes`. A changed file keeps its encoding, byte order mark and line endings.
+//! The `write_file`, `edit_file` and `show_changes` tools. Edits preserve a file's encoding, byte order mark and line
+//! endings.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use anthill_documents::workspace::ignored::IgnoreRules;
 use anthill_documents::workspace::patch::patch;
 use anthill_documents::workspace::tree::{Changes, DEPTH_MAX, Entry, Kind, Tree, check_file, is_git};
 
-/// Maximum length of a path, and of one name in it.
+/// Maximum length of a path, and of one component.
 const PATH_BYTES_MAX: [usize; 2] = [1024, 255];
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
@@ -104,7 +105,7 @@ impl EditFile {
             return Err("`old_string` must not be empty, and must differ from `new_string`".to_owned());
         }
         let adapted = [&self.old_string, &self.new_string].map(|text| file.with_own_line_endings(text));
-        // A file may mix its line endings.
+        // Fall back to the strings as given, because a file may have mixed line endings.
         let [old, new] = if file.content.contains(&adapted[0]) {
             adapted
         } else {
@@ -177,7 +178,8 @@ impl Text {
         }
         let text = entry.encoding().ok().and_then(|encoding| {
             let text = encoding::decode(&entry.bytes, encoding)?;
-            // Some encodings have two forms of a character, and an edit must not change other lines.
+            // Require a lossless round trip: some encodings have two forms of a character, and an edit must not change
+            // other lines.
             (encoding::encode(&text, encoding)? == entry.bytes).then_some(Self {
                 content: text,
                 encoding,
@@ -206,7 +208,7 @@ impl Text {
     }
 }
 
-/// Returns the path at which a file may be written.
+/// Normalizes a path, and checks that a file may be written there.
 fn resolve(files: &Tree, given: &str) -> Result<Arc<str>, String> {
     let names: Vec<&str> = given
         .split('/')

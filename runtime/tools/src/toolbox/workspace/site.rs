@@ -1,4 +1,5 @@
-//! The place where the programs of one copy run: in a view if the machine allows it, and otherwise in the copy's directory.
+//! The environment in which a working copy's programs run: a sandbox view if the machine supports it, otherwise the
+//! copy's directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,19 +15,19 @@ use anthill_documents::workspace::checkout::Checkout;
 use anthill_documents::workspace::mask::{Mask, Project};
 use anthill_documents::workspace::tree::{Changes, Tree};
 
-/// A copy on disk, with what else lasts between its commands.
+/// A working copy on disk, with the other state that persists between its commands.
 pub(super) struct Site {
     project: Arc<Project>,
     programs: Arc<dyn WorkspacePrograms>,
     checkout: Checkout,
     _state: WorkDirectory,
     view: View,
-    /// Made for the first program.
+    /// Created when the first program starts.
     mask: Option<Mask>,
-    /// Whether the view could not be made.
+    /// Whether creating the sandbox view failed.
     is_limited: bool,
     pub(super) is_for_check: bool,
-    /// Whether earlier commands ran elsewhere, and the agent has not been told.
+    /// Whether earlier commands ran in another environment, and the agent has not yet been notified.
     pub(super) is_reset: bool,
 }
 
@@ -60,18 +61,18 @@ impl Site {
         })
     }
 
-    /// Writes the files that differ from a tree.
+    /// Updates the files on disk to match `tree`.
     pub(super) fn update(mut self, tree: &Tree) -> io::Result<Self> {
         self.checkout = self.checkout.write(tree)?;
         Ok(self)
     }
 
-    /// Returns what programs have changed since then.
+    /// Returns the changes that programs have made since the last update.
     pub(super) fn changes(&mut self) -> Result<Changes, String> {
         self.checkout.read(&self.project.rules)
     }
 
-    /// Returns the lines that follow a command's result.
+    /// Returns the notes to append to a command's result.
     pub(super) fn notes(&mut self, has_failed: bool) -> String {
         let mut notes = Vec::new();
         if has_failed && self.is_limited {
@@ -98,7 +99,7 @@ impl Site {
         notes.concat()
     }
 
-    /// Starts a program. The copy must hold `tree`.
+    /// Starts a program. The files on disk must match `tree`.
     pub(super) fn start(
         &mut self,
         tree: &Tree,
@@ -152,7 +153,8 @@ impl Site {
         let root = &self.view.path;
         let text = |path: &Path| path.to_string_lossy().into_owned();
         let mut variables = vec![
-            // Python takes a source file of the same size and second for unchanged, and would run the code before an edit.
+            // Python treats a source file with the same size and modification second as unchanged, and would run stale
+            // bytecode after an edit.
             ("PYTHONDONTWRITEBYTECODE".into(), "1".to_owned()),
             (
                 "GIT_CEILING_DIRECTORIES".into(),
@@ -199,8 +201,8 @@ impl Site {
         variables
     }
 
-    /// Shows the project's path as `.` in output, because the other tools take relative paths. It stays if a file contains it, as
-    /// a Dockerfile may contain `/app`.
+    /// Replaces the project's path with `.` in output, because the other tools take relative paths. Does nothing if a
+    /// file contains that path, as a Dockerfile may contain `/app`.
     pub(super) fn with_relative_paths(&self, output: String, tree: &Tree) -> String {
         let path = self.view.path.to_string_lossy();
         let mut texts = tree

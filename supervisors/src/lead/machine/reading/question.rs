@@ -1,4 +1,4 @@
-//! Rendering the question of an `ask` node, and showing what it is about.
+//! Renders the question of an `ask` node, together with the outputs that it is about.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,23 +14,22 @@ use super::Output;
 /// Maximum length of a question, and of each output shown with it, in bytes.
 const SHOWN_BYTES_MAX: usize = 8 * 1024;
 
-/// A question before it is rendered.
+/// A question template with the data needed to render it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuestionDraft {
     /// The node's instructions.
     pub template: String,
-    /// The job, for its goal and parameters.
+    /// The job's spec, which supplies the goal and parameters.
     pub spec: Arc<JobSpec>,
-    /// The nodes that it depends on, by the names that their plan gave them.
+    /// The outputs of the node's dependencies, by the node IDs used in their own plan.
     pub subjects: BTreeMap<String, Subject>,
 }
 
-/// The output of a node, or the outputs of a map.
+/// The output of a plan node, or the outputs of a `map` node, that a question is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// The outputs.
     pub outputs: Vec<Output>,
-    /// Whether the node is a map.
+    /// Whether the node is a `map`.
     pub is_list: bool,
 }
 
@@ -40,7 +39,7 @@ impl QuestionDraft {
         outputs.map(|output| output.body)
     }
 
-    /// Renders it. A question that is no valid template is asked as written, with the error beside it.
+    /// Renders the question. An invalid template is used verbatim, and its error is attached.
     pub(super) fn wording(&self, bodies: &BTreeMap<Digest, Blob>) -> Wording {
         let outputs = self.subjects.iter().map(|(name, subject)| {
             let mut values = subject.outputs.iter().map(|output| output.value(bodies));

@@ -1,25 +1,25 @@
-//! What one watcher has heard, told by the ids of events: these are numbered without gaps.
+//! Counts the events that one watcher receives by their ids, which are consecutive.
 //!
-//! The lines of the protocol around the events are passed over; no line of an event is cut by one.
+//! The protocol's framing lines are skipped. They never split a line of an event.
 
-/// Bytes of a line that are looked at: more than any line has that counts.
+/// The number of bytes inspected per line. Every relevant line is shorter.
 const HEAD_BYTES: usize = 32;
 
-/// The ids that came, from the bytes of a stream.
+/// Counts of the event ids in a byte stream.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Heard {
     /// The highest id.
     last: u64,
-    /// Ids that were higher than all before them.
+    /// Number of ids that were higher than all previous ones.
     new: u64,
     repeated: u64,
     has_ended: bool,
-    /// The beginning of the line that is not whole yet.
+    /// The start of the current, incomplete line.
     head: Vec<u8>,
 }
 
 impl Heard {
-    /// Takes in bytes, cut anywhere.
+    /// Consumes a chunk of the stream, which may be split anywhere.
     pub(super) fn take(&mut self, bytes: &[u8]) {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let room = HEAD_BYTES - self.head.len();
@@ -30,17 +30,17 @@ impl Heard {
         }
     }
 
-    /// Whether the last event of all has begun.
+    /// Whether the final `end` event has started.
     pub(super) const fn has_ended(&self) -> bool {
         self.has_ended
     }
 
-    /// How many of this many events did not come.
+    /// Returns the number of events missed, out of `events` expected.
     pub(super) const fn missed_of(&self, events: u64) -> u64 {
         events.saturating_sub(self.new)
     }
 
-    /// How many came that had come before, or out of their order.
+    /// Returns the number of duplicate or out-of-order events.
     pub(super) const fn repeated(&self) -> u64 {
         self.repeated
     }

@@ -1,4 +1,4 @@
-//! The timing and size of a cluster node's claims, and the hour at which held jobs are retried.
+//! Pacing of a cluster node's claims, and of the hourly retry of held jobs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,13 +6,15 @@ use std::time::Duration;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::clock::Timestamp;
 
-/// For this long a node claims only its share of the due jobs. Every other node polls at least once meanwhile.
+/// The initial period in which a node claims only its share of the due jobs. Every other node polls at least once in
+/// that time.
 const SHARING: Duration = Duration::from_millis(500);
 
-/// For this long it claims after every poll. Jobs that are still due then wait for room or resources.
+/// The period in which a node claims after every poll. Jobs that are still due afterwards are waiting for a slot or for
+/// resources.
 const EAGER: Duration = Duration::from_secs(3);
 
-/// The time between its later claims.
+/// The interval between claims after [`EAGER`] has passed.
 const BACKOFF: Duration = Duration::from_secs(1);
 
 /// An hour, in milliseconds.
@@ -21,13 +23,13 @@ const HOUR_MS: u64 = 60 * 60 * 1000;
 /// The number of due jobs that a node claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Portion {
-    /// As many as bring it to the average load.
+    /// Enough to bring the node to the average load.
     Share,
-    /// As many as it has room for.
+    /// Enough to fill its free slots.
     All,
 }
 
-/// The state behind a node's decisions to claim.
+/// Decides when a node claims jobs, and how many.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// The nodes that accepted jobs at the last poll.
@@ -37,17 +39,18 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Notes that no job is due.
+    /// Resets the pacing, because no job is due.
     pub(super) const fn rest(&mut self) {
         self.due_since = None;
     }
 
-    /// Lifts the backoff, because this node has a free slot or has released a job.
+    /// Cancels the backoff, because this node has a free slot or has released a job.
     pub(super) const fn hurry(&mut self) {
         self.next_claim = Duration::ZERO;
     }
 
-    /// Returns what to claim while jobs are due and these nodes accept jobs.
+    /// Returns the portion of the due jobs to claim, or `None` during the backoff. `nodes` are the nodes that accept
+    /// jobs.
     pub(super) fn portion(&mut self, now: Duration, nodes: &BTreeSet<NodeId>) -> Option<Portion> {
         if self.nodes != *nodes {
             self.nodes.clone_from(nodes);
@@ -66,12 +69,13 @@ impl Pace {
     }
 }
 
-/// Returns how many jobs bring a node to the average, given its own jobs and all that run or are due on this many nodes.
+/// Returns the number of jobs that brings a node with `own` jobs to the average of `all` running or due jobs over
+/// `nodes`.
 pub(super) fn share(own: usize, all: usize, nodes: usize) -> usize {
     all.div_ceil(nodes.max(1)).saturating_sub(own)
 }
 
-/// Returns the number of the hour. The periods of tenants' budgets all end when it changes.
+/// Returns the hours since the Unix epoch. Every tenant budget period ends on the hour.
 pub(super) const fn hour(now: Timestamp) -> u64 {
     now.0 / HOUR_MS
 }

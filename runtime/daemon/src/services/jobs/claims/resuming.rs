@@ -1,4 +1,4 @@
-//! The fate of one claimed job: it runs, goes back to the other nodes, or is set aside.
+//! Handling of one claimed job, which is resumed, returned to the other nodes, or quarantined.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,27 +19,27 @@ use crate::services::jobs::places::Place;
 use crate::services::jobs::suspects::{self, Scene, TRIAL, Treatment};
 use crate::services::jobs::{Room, Shared};
 
-/// The longest time for which a suspect without progress keeps the next one waiting.
+/// The maximum time for which a suspect without progress blocks the next one.
 const TRIAL_MAX: Duration = Duration::from_secs(30);
 
-/// The time between two looks at the progress of a suspect.
+/// The interval between checks of a suspect's progress.
 const TRIAL_LOOK: Duration = Duration::from_millis(250);
 
 /// A job that this node has claimed.
 pub(super) struct Claimed {
     pub(super) shared: Arc<Shared>,
-    /// Its place, unless a caller took the last one during the claim.
+    /// The job's slot, or `None` if a caller took the last one during the claim.
     pub(super) place: Option<Place>,
     pub(super) scene: Scene,
     /// The node's slot for a suspect.
     pub(super) trial: Arc<Semaphore>,
 }
 
-/// A run that has started.
+/// A run that the claim loop has started.
 struct Started {
     run: JobRun,
     room: Room,
-    /// The slot of a suspect, and the job's progress when it took the slot.
+    /// For a suspect, the trial slot and the job's progress when it took that slot.
     trial: Option<(OwnedSemaphorePermit, u64)>,
 }
 
@@ -73,13 +73,13 @@ impl Claimed {
         if shared.node.is_leading(job_id) {
             return Ok(None);
         }
-        // A caller may have had its turn since the claim, and released the job.
+        // A caller may have locked and released the job since the claim.
         let mut row = match shared.acquire(job_id, tenant).await {
             Err(problem) if problem.code == &codes::OWNER_CHANGED => return Ok(None),
             acquired => acquired?,
         };
         let job = match shared.node.row(job_id).await {
-            // Its node died before the submission was durable.
+            // The job's node died before the submission was durable.
             Err(problem) if problem.code == &codes::JOB_NOT_FOUND => None,
             job => Some(job?),
         };
@@ -120,7 +120,7 @@ impl Claimed {
             return Ok(None);
         };
         let room = Room::new(shared, place);
-        // Both before its journal is read, which may be what ends the process.
+        // Record the deaths and the start before reading the journal, which may be what kills the process.
         if row.deaths > 0 {
             info!(%job_id, deaths = row.deaths, "taking over a job of a dead node");
             metrics::job_failed_over();
@@ -133,7 +133,7 @@ impl Claimed {
     }
 }
 
-/// Keeps the slot of a suspect until the job has made progress or stopped.
+/// Holds the trial slot until the suspect makes progress or stops, for at most [`TRIAL_MAX`].
 async fn keep_trial(shared: &Shared, job_id: JobId, trial: Option<(OwnedSemaphorePermit, u64)>) {
     let Some((slot, before)) = trial else { return };
     let clearing = async {
@@ -147,7 +147,7 @@ async fn keep_trial(shared: &Shared, job_id: JobId, trial: Option<(OwnedSemaphor
             sleep(TRIAL_LOOK).await;
         }
     };
-    // After the timeout it stays a suspect, beside the next one.
+    // After the timeout the job is still a suspect, but the next one may run alongside it.
     let _ = timeout(TRIAL_MAX, clearing).await;
     drop(slot);
     shared.claiming.notify_one();

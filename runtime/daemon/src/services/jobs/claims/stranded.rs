@@ -1,4 +1,5 @@
-//! Jobs that no node can run, because none has their resources. The leader pauses them, which notifies people. They stay due.
+//! Detection of stranded jobs, whose resources no node has. The leader pauses them, which notifies people, but they
+//! stay due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use super::TICK;
 use crate::services::jobs::ownership::Held;
 use crate::services::jobs::{STRANDED, Shared, peers, suspects};
 
-/// The number of leases for which resources must be missing, so that the restart of a node notifies nobody.
+/// The number of lease periods for which resources must be missing, so that restarting a node notifies nobody.
 const GRACE_LEASES: u32 = 4;
 
-/// The needs that no node meets, each with the time at which its jobs are paused next.
+/// The sets of needs that no node meets, each with the time at which its jobs are next paused.
 type Deadlines = BTreeMap<Resources, Duration>;
 
-/// Looks for such jobs once per lease, until the node has stopped.
+/// Checks for stranded jobs once per lease period, until the node stops.
 pub(in crate::services::jobs) async fn watch(shared: Arc<Shared>) {
     let lease = Duration::from_millis(shared.cluster.card().lease_ms);
     let mut deadlines = Deadlines::new();
@@ -55,7 +56,7 @@ async fn round(shared: &Shared, earlier: &Deadlines, lease: Duration) -> Result<
                     warn!(job_id = %row.job_id, %problem, "cannot pause a job that no node can run");
                 }
             }
-            // Each time, all of these jobs are read.
+            // Every round reads all of these jobs, so wait longer if there are many.
             at = later + Duration::from_millis(unclaimed[needs] * 20);
         }
         deadlines.insert(needs.clone(), at);
@@ -63,7 +64,7 @@ async fn round(shared: &Shared, earlier: &Deadlines, lease: Duration) -> Result<
     Ok(deadlines)
 }
 
-/// Returns the sets of needs that no node meets. Cards list no paths, so the nodes that may have one are asked.
+/// Returns the sets of needs that no node meets. Cards list no paths, so the nodes that might have one are queried.
 async fn met_by_none<'a>(
     shared: &Shared,
     sets: impl Iterator<Item = &'a Resources>,
@@ -103,12 +104,12 @@ fn resources(needs: &Resources) -> Resources {
         .collect()
 }
 
-/// Whether neither this node nor any card has what a job needs.
+/// Whether a job needs something that neither this node nor any card offers. Always false while this node drains.
 async fn is_lacking(shared: &Shared, needs: &Resources) -> Result<bool, UserError> {
     Ok(!shared.places.is_closed() && !shared.lacking(&resources(needs)).await?.is_empty())
 }
 
-/// Pauses an unclaimed job, unless it is paused for its needs already.
+/// Pauses an unclaimed job, unless it is already paused as stranded.
 async fn pause(shared: &Shared, listed: &Assignment) -> Result<(), UserError> {
     let job_id = listed.job_id;
     let is_new = |job: &JobRow| shared.is_due(job) && job.detail.as_deref() != Some(STRANDED);
@@ -120,7 +121,7 @@ async fn pause(shared: &Shared, listed: &Assignment) -> Result<(), UserError> {
         return Ok(());
     }
     let mut row = shared.acquire(job_id, &listed.tenant).await?;
-    // Another node may have changed the job until this one owned it.
+    // Another node may have changed the job before this one acquired it.
     if !shared.node.row(job_id).await.is_ok_and(|job| is_new(&job)) {
         shared.release(job_id, &listed.tenant, Held::MayResume).await;
         return Ok(());

@@ -1,5 +1,5 @@
-//! What is compared of a job, as a sheet: for each subject and part of it, the pieces that make it up. Two sheets are compared
-//! without a look at what they hold, so whatever is written on them is compared, and long texts to their ends.
+//! The comparable summary of a job: a list of strings for each subject and part. Summaries are compared without
+//! interpreting the strings, so everything in them is compared, and long texts in full.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,25 +18,24 @@ use serde_json::Value;
 
 use crate::services::jobs::shortened;
 
-/// Who writes plans, where roles are told.
+/// The role name under which planning tasks are listed.
 const PLANNER: &str = "planner";
 
-/// By subject and part, what a job has there.
+/// A job's values by subject and part.
 pub(super) type Sheet = BTreeMap<(Subject, Option<String>), Vec<String>>;
 
-/// A job as its journal tells it, as far as it is compared.
+/// Folds a job's events into the data that a comparison needs.
 pub(super) struct Account {
     state: JobState,
-    /// By role, the models that have answered where there was no list to choose from.
+    /// The models that responded, by role, if they were not chosen from a list.
     answered: BTreeMap<String, BTreeSet<String>>,
-    /// By role, what its agents were shown.
+    /// The lessons that agents were shown, by role.
     lessons: BTreeMap<String, BTreeMap<SignalId, String>>,
-    /// By node, how often work was accepted and refused.
+    /// The numbers of accepted and rejected artifacts, by plan node.
     verdicts: BTreeMap<String, [u64; 2]>,
 }
 
 impl Account {
-    /// A job of which nothing is known yet.
     pub(super) fn new(job_id: JobId) -> Self {
         Self {
             state: JobState::without_history(job_id),
@@ -46,7 +45,7 @@ impl Account {
         }
     }
 
-    /// Takes in what happened next.
+    /// Applies the journal's next event.
     pub(super) fn take(&mut self, event: &JobEvent) {
         self.state.apply(event);
         match event {
@@ -62,7 +61,7 @@ impl Account {
         }
     }
 
-    /// The bundle that it runs on, where it names one.
+    /// Returns the job's bundle, if its spec names one.
     pub(super) fn bundle(&self) -> Option<&BundleRef> {
         self.state.spec.as_ref()?.bundle.as_ref()
     }
@@ -122,7 +121,7 @@ impl Account {
         }
     }
 
-    /// Everything that is compared of it.
+    /// Builds the job's summary.
     pub(super) fn sheet(&self, job: &JobRow, bundle: &Bundle) -> Sheet {
         let mut sheet = Sheet::new();
         let mut write = |subject: Subject, part: Option<&str>, pieces: Vec<String>| {
@@ -156,7 +155,8 @@ impl Account {
         sheet
     }
 
-    /// By role, the models that have worked; with what has become of their work, where they were chosen from a list.
+    /// Returns the models that each role used. A model that was chosen from a list comes with its counts of tasks and
+    /// rejections.
     fn models(&self) -> BTreeMap<String, Vec<String>> {
         let mut chosen: BTreeMap<String, BTreeMap<ModelName, [u64; 2]>> = BTreeMap::new();
         for (task_id, task) in self.state.tasks.iter().filter(|(_, task)| task.model.is_some()) {
@@ -181,13 +181,13 @@ impl Account {
     }
 }
 
-/// What the row of a job says of its end and its cost.
+/// Formats a job's outcome, cost, tokens, time and score.
 fn figures(job: &JobRow) -> Vec<(Subject, String)> {
     let reason = job
         .reason
         .map_or_else(String::new, |reason| format!(" ({reason})"));
     let spent = &job.spent;
-    // No two runs take as long to the millisecond.
+    // Round down to seconds, because the milliseconds of two runs always differ.
     let seconds = Millis(spent.wall_ms - spent.wall_ms % 1000);
     let mut told = vec![
         (Subject::End, format!("{}{reason}", job.status)),
@@ -208,7 +208,7 @@ fn figures(job: &JobRow) -> Vec<(Subject, String)> {
     told
 }
 
-/// What a node says beyond its name, field by field; what it leaves out is left out.
+/// Formats the fields of a plan node, omitting its id and empty fields.
 fn fields_of(node: &PlanNode) -> Vec<String> {
     let Ok(Value::Object(fields)) = serde_json::to_value(node) else {
         return Vec::new();
@@ -225,7 +225,7 @@ fn fields_of(node: &PlanNode) -> Vec<String> {
     said.map(|(name, value)| format!("{name} {value}")).collect()
 }
 
-/// Two jobs beside each other, by their sheets.
+/// Compares two jobs by their summaries.
 pub(super) fn compared(jobs: [JobRow; 2], sheets: &[Sheet; 2]) -> Comparison {
     let places: BTreeSet<&(Subject, Option<String>)> = sheets.iter().flat_map(BTreeMap::keys).collect();
     let mut different = Vec::new();
@@ -255,9 +255,9 @@ pub(super) fn compared(jobs: [JobRow; 2], sheets: &[Sheet; 2]) -> Comparison {
     }
 }
 
-/// The pieces that one job has and the other one lacks, shortened.
+/// Returns the values in `own` that are not in `other`, each truncated.
 fn without(own: Option<&Vec<String>>, other: Option<&Vec<String>>) -> Option<String> {
-    // Agents of a large job are shown thousands of lessons.
+    // Use a set, because the agents of a large job are shown thousands of lessons.
     let others: BTreeSet<&String> = other.into_iter().flatten().collect();
     let pieces = own?.iter().filter(|piece| !others.contains(piece));
     let pieces: Vec<String> = pieces.map(|piece| shortened(piece)).collect();

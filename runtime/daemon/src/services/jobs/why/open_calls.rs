@@ -1,4 +1,4 @@
-//! The calls of a job that wait for a person, as reasons why it does not move.
+//! The `job why` reasons for a job's calls that wait for a person.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use anthill_contracts::ports::store::{JobRow, StoreError};
 use crate::services::jobs::shortened;
 use crate::services::jobs::wall::VisibleJob;
 
-/// Maximum number of calls in each state that are named, which leaves room for other reasons.
+/// Maximum number of calls in each state that are listed individually, so that other reasons still fit.
 const NAMED_MAX: usize = 5;
 
 /// Number of calls in one read.
@@ -22,12 +22,12 @@ const PAGE_ROWS: usize = 10_000;
 pub(super) struct OpenCalls {
     /// One reason for each of the first calls, and one for the rest in each state.
     pub(super) reasons: Vec<Reason>,
-    /// The tasks of all of them.
+    /// The tasks that these calls belong to.
     pub(super) tasks: BTreeSet<TaskId>,
 }
 
 impl OpenCalls {
-    /// Reads them, if the job's row counts any.
+    /// Reads a job's open calls, if its row counts any.
     pub(super) async fn read(job: &VisibleJob, row: &JobRow) -> Result<Self, StoreError> {
         let mut open = Self::default();
         let counts = row.effects;
@@ -111,7 +111,7 @@ fn reason(call: &CallRow) -> Reason {
     }
 }
 
-/// Summarizes the calls in a state that are not named.
+/// Summarizes the calls in a state that are not listed individually.
 fn remainder(job: &JobRow, state: CallState, more: usize) -> Reason {
     let (kind, words, list) = match state {
         CallState::Waiting => (Kind::Approval, "waiting for approval", "approval list"),

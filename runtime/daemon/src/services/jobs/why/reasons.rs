@@ -1,4 +1,5 @@
-//! From what is known of a job to the reasons why it does not move. All that is known is handed in, so a test can know it too.
+//! Derives the reasons why a job is not progressing from facts about it. All facts are inputs, so tests can supply
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -23,88 +24,88 @@ use anthill_contracts::ports::store::{JobRow, JobStatus, TaskRow};
 
 use crate::services::jobs::{CANNOT_RUN, shortened};
 
-/// For how long the agents of a job may write nothing before that is worth a word, in milliseconds.
+/// The time without a journal write after which a job is reported as silent, in milliseconds.
 const SILENCE_MS: u64 = 5 * 60 * 1000;
 
-/// Most tasks of a kind that are looked at one by one.
+/// Maximum number of tasks of one kind that are listed individually.
 const NAMED_MAX: usize = 4;
 
-/// What is known of a job.
+/// The facts from which a job's `job why` response is derived.
 pub(super) struct Facts {
     pub(super) now: Timestamp,
-    /// The tenant of the caller, where it has one.
+    /// The caller's tenant, if it is limited to one.
     pub(super) caller: Option<TenantId>,
     pub(super) job: JobRow,
     pub(super) led: Led,
-    /// Its calls that wait for approval or are in doubt.
+    /// The reasons for the job's calls that wait for approval or are in doubt.
     pub(super) calls: Vec<Reason>,
     pub(super) tasks: SeenTasks,
     pub(super) plan: Plan,
-    /// Most agents that the job has at work at once.
+    /// The job's limit on concurrent agents.
     pub(super) workers_max: u64,
-    /// What it meets in a daemon; nothing is known of that where another process works on it.
+    /// The job's status at the gate. `None` if another process runs the job.
     pub(super) outlook: Option<Outlook>,
-    /// What keeps requests to its models waiting.
+    /// The delays that block requests to the job's models.
     pub(super) delays: BTreeMap<ModelName, ModelDelay>,
 }
 
-/// Whether a lead works on a job.
+/// Whether a job has a lead.
 #[derive(Debug)]
 pub(super) enum Led {
-    /// One does.
+    /// A lead is running the job.
     Now,
-    /// A daemon starts one as soon as it can.
+    /// A daemon will start a lead as soon as it can.
     Soon(Room),
-    /// None does. Its journal does not tell what has stopped the last one, where this says it.
+    /// The job has no lead. Contains the error that stopped the last one, if the journal does not record it.
     Not(Option<UserError>),
 }
 
-/// Why a daemon does not go on with a job yet.
+/// The reason why a due job has not started yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Room {
-    /// Its tenant has as many jobs as it may.
+    /// The tenant is at its job limit, with this many jobs.
     OfTenant(usize),
-    /// It goes on with other jobs first.
+    /// The daemon is resuming other jobs first.
     OfNode,
-    /// It has died again and again, and lives without this job for a while.
+    /// The daemon crashed repeatedly, and must stay up for a while without this job.
     Suspected,
-    /// No node of the cluster has claimed it yet.
+    /// No node of the cluster has claimed the job yet.
     OfCluster,
-    /// No node has these resources, given in words.
+    /// No node has these resources, which are formatted for display.
     Lacking(String),
-    /// It waits for a node that runs no other suspect.
+    /// The job waits for a node that runs no other suspect.
     Trial,
-    /// Its owner does not respond.
+    /// The job's owner does not respond.
     OwnerSilent,
 }
 
-/// The tasks of a job, as far as they tell why it does not move: few are kept, however many there are.
+/// A summary of a job's tasks for diagnosis. It retains only a few rows, however many tasks the job has.
 #[derive(Debug, Default)]
 pub(super) struct SeenTasks {
-    /// What is known of each node's.
+    /// The summary of each plan node's tasks.
     nodes: BTreeMap<String, NodeSeen>,
-    /// How many have an agent.
+    /// Number of tasks that have an agent.
     running: u64,
-    /// Of these, those that have had it longest.
+    /// The tasks that have been running longest.
     longest: Vec<TaskRow>,
-    /// Those that wait for a person.
+    /// The first few tasks that wait for a person's answer.
     asking: Vec<TaskRow>,
     /// Number of tasks whose call waits for a person.
     parked: u64,
 }
 
-/// What is known of the tasks of a node.
+/// A summary of one plan node's tasks.
 #[derive(Debug, Default)]
 struct NodeSeen {
     has_begun: bool,
     pending: u64,
     open: u64,
-    /// The first one that has failed.
+    /// The first task that failed.
     failed: Option<TaskRow>,
 }
 
 impl SeenTasks {
-    /// Takes in the next one.
+    /// Adds a task to the summary.
     pub(super) fn take(&mut self, task: TaskRow) {
         let node = self.nodes.entry(task.node.clone()).or_default();
         node.has_begun |= task.attempt > 0 || task.status.is_terminal();
@@ -128,14 +129,14 @@ impl SeenTasks {
         }
     }
 
-    /// Adds a task whose call waits for a person, and which is therefore neither queued nor at work.
+    /// Adds a task whose call waits for a person, and which is therefore neither queued nor running.
     pub(super) fn take_parked(&mut self, task: TaskRow) {
         let node = self.nodes.entry(task.node).or_default();
         (node.has_begun, node.open) = (true, node.open + 1);
         self.parked += 1;
     }
 
-    /// How many wait for nothing but an agent.
+    /// Returns the number of tasks that wait only for an agent.
     fn ready(&self, plan: &Plan) -> u64 {
         let has_ended = |dep: &String| self.nodes.get(dep).is_some_and(|node| node.open == 0);
         let is_ready = |(name, node): &(&String, &NodeSeen)| {
@@ -148,7 +149,7 @@ impl SeenTasks {
 }
 
 impl Facts {
-    /// The answer that follows from them.
+    /// Derives the `job why` response.
     pub(super) fn why(&self) -> Why {
         let mut reasons = if self.job.status.is_terminal() {
             vec![self.end()]
@@ -157,7 +158,7 @@ impl Facts {
         };
         reasons.extend_from_slice(&self.calls);
         if reasons.is_empty() {
-            // It waits for what was there a moment ago.
+            // The cause of the wait has just disappeared, so fall back to the job's recorded detail.
             reasons.push(told(Kind::Fault, self.detail()));
         }
         reasons.sort_by_key(|reason| reason.kind);
@@ -182,7 +183,7 @@ impl Facts {
         };
         Reason {
             since: Some(self.job.updated_at),
-            // The client of a call has had its error.
+            // The client of a model call has already received the error.
             remedy: self.remedy_of_code().filter(|_| !self.job.job_id.is_call()),
             ..told(Kind::Ended, text)
         }
@@ -224,7 +225,7 @@ impl Facts {
 
     fn of_hold(&self, hold: &Hold) -> Reason {
         let (who, option) = match (&self.caller, &hold.tenant) {
-            // What holds back the work of all tenants, a caller of one cannot lift.
+            // A caller that is limited to one tenant cannot release a hold on all tenants.
             (Some(_), None) => (" an operator of all tenants runs", String::new()),
             (None, Some(tenant)) => ("", format!(" --tenant {tenant}")),
             _ => ("", String::new()),
@@ -302,7 +303,7 @@ impl Facts {
         }
     }
 
-    /// When the job has stopped, where it has written that down: a process that is killed does not.
+    /// Returns when the job paused, if that was journaled. A killed process records no pause.
     fn paused_at(&self) -> Option<Timestamp> {
         (self.job.status == JobStatus::Paused).then_some(self.job.updated_at)
     }
@@ -313,7 +314,7 @@ impl Facts {
         detail.find(FAILED_TRIES).map(|at| format!("; {}", &detail[at..]))
     }
 
-    /// What a job that has paused waits for.
+    /// Explains what a paused job is waiting for.
     fn of_pause(&self) -> Vec<Reason> {
         let since = Some(self.job.updated_at);
         match self.job.reason {
@@ -371,7 +372,7 @@ impl Facts {
         }
     }
 
-    /// Explains a job that waits to try its provider again.
+    /// Explains a job that waits to retry its provider.
     fn of_outage(&self) -> Reason {
         let subject = match &self.job.provider {
             Some(name) => format!("`anthill resume provider:{name}`"),
@@ -385,7 +386,8 @@ impl Facts {
         }
     }
 
-    /// What a job has met that a daemon goes on with by itself; nothing where that was told already.
+    /// Explains the blocker of a job that a daemon resumes automatically. Returns `None` for a hold that was already
+    /// reported.
     fn of_obstacle(&self) -> Option<Reason> {
         let now = self.outlook.as_ref();
         let is_gone = match self.job.obstacle.as_deref() {
@@ -450,7 +452,7 @@ impl Facts {
         asked.collect()
     }
 
-    /// What keeps a job waiting that has a lead, and what it does.
+    /// Explains what a job with a lead is doing and waiting for.
     fn of_run(&self) -> Vec<Reason> {
         let mut reasons = self.questions();
         let mut waiting = 0;
@@ -483,7 +485,7 @@ impl Facts {
         reasons
     }
 
-    /// What requests to models wait for at their providers, and for money; and how many do.
+    /// Explains the model requests that wait for a provider or for budget, and returns their number.
     fn of_requests(&self, requests: &[Request]) -> (Vec<Reason>, u64) {
         let mut reasons = Vec::new();
         let mut waiting = 0;
@@ -522,7 +524,7 @@ impl Facts {
         (reasons, waiting)
     }
 
-    /// Whether a wait is that of requests for which the delay of their model was told.
+    /// Whether a wait is for a model whose delay was already reported.
     fn is_told(&self, wait: &TurnWait) -> bool {
         matches!(&wait.of, Awaited::Model(model) if self.delays.contains_key(model))
     }
@@ -534,7 +536,7 @@ impl Facts {
             Awaited::Callee(_) | Awaited::Executor => "call",
         };
         let at_most = |most: &usize| format!("at most {}", counted(*most as u64, noun));
-        // The second value is the key of the configuration that says so.
+        // The second value is the configuration key that sets the limit.
         let (limit, key) = match (&standing.limit, of) {
             (Limit::Tenant(most), _) => (
                 format!("the tenant may run {} at once", at_most(most)),
@@ -579,7 +581,7 @@ impl Facts {
         }
     }
 
-    /// The limit of the job itself, where tasks wait for nothing else.
+    /// Reports the job's own agent limit, if tasks are waiting only for that.
     fn of_workers(&self) -> Option<Reason> {
         let ready = self.tasks.ready(&self.plan);
         let most = self.workers_max;
@@ -682,13 +684,13 @@ impl Facts {
         }
     }
 
-    /// The tasks that have had an agent longest, by their names.
+    /// Lists the names of the longest-running tasks.
     fn at_work(&self) -> String {
         let names: Vec<String> = self.tasks.longest.iter().map(name_of).collect();
         named(&names, self.tasks.running)
     }
 
-    /// What the job says of how it stands.
+    /// Formats the job's recorded detail and reason code.
     fn detail(&self) -> String {
         let detail = self.job.detail.as_deref().map(shortened);
         let reason = self.job.reason.map(|reason| reason.to_string());
@@ -698,15 +700,15 @@ impl Facts {
         }
     }
 
-    /// What can be done about how the job stands, and the page that says more.
+    /// Returns the remedy for the job's error code, with a pointer to `anthill explain`.
     fn remedy_of_code(&self) -> Option<String> {
         let code = self.job.code()?;
         let remedy = format!("{}; see `anthill explain {}` for details", code.remedy, code.id);
         Some(self.command(&remedy))
     }
 
-    /// The same for a job that has paused. Where a provider has failed, others may have paused over it, and a daemon goes on with
-    /// all that it has taken in.
+    /// Like [`Self::remedy_of_code`], for a paused job. A provider's failure may have paused other jobs too, so this
+    /// adds the command that makes a daemon resume all of its own.
     fn remedy_of_fault(&self) -> Option<String> {
         let remedy = self.remedy_of_code()?;
         let provider = self
@@ -724,7 +726,7 @@ impl Facts {
         })
     }
 
-    /// A text whose commands name the job.
+    /// Replaces `JOB` in `text` with the job's id.
     fn command(&self, text: &str) -> String {
         text.replace("JOB", &self.job.job_id.to_string())
     }
@@ -738,7 +740,7 @@ pub(super) const fn waits_for_person(reason: ReasonCode) -> bool {
     )
 }
 
-/// How an operator makes room in a budget.
+/// Returns the remedy for an exhausted budget.
 fn remedy_of(Shortfall { whose, period, .. }: &Shortfall) -> String {
     let place = match whose {
         Some(tenant) => format!("serve.tenants.{tenant}.budget.{}", period.as_str()),
@@ -747,21 +749,21 @@ fn remedy_of(Shortfall { whose, period, .. }: &Shortfall) -> String {
     raised(&place)
 }
 
-/// What lets a job go on that has met a limit of the configuration.
+/// Returns the remedy for a job that is blocked until the configuration key `key` is raised.
 fn raised(key: &str) -> String {
     format!(
         "the job resumes as soon as an operator raises `{key}` in the configuration and runs `anthill reload`"
     )
 }
 
-/// The same where it goes on in any case.
+/// Returns the remedy for a job that continues in any case, but sooner if `key` is raised.
 fn sooner(key: &str) -> String {
     format!(
         "the job continues automatically, or sooner if an operator raises `{key}` and runs `anthill reload`"
     )
 }
 
-/// The workers that tasks wait for.
+/// Explains tasks that wait for an SDK worker.
 fn of_worker(wait: &WorkerWait) -> Reason {
     let of_version = |version: &Option<String>| match version {
         Some(version) => format!("version `{version}`"),
@@ -791,7 +793,7 @@ fn of_worker(wait: &WorkerWait) -> Reason {
     }
 }
 
-/// Why requests to a model wait at its provider.
+/// Describes why requests to a model are waiting for its provider.
 fn in_words_of(model: &ModelName, delay: &ModelDelay) -> String {
     match &delay.outage {
         Some((from, why)) => format!(
@@ -804,7 +806,7 @@ fn in_words_of(model: &ModelName, delay: &ModelDelay) -> String {
     }
 }
 
-/// A reason of which nothing is known but what it says.
+/// Creates a reason with no times and no remedy.
 fn told(kind: Kind, text: impl Into<String>) -> Reason {
     Reason {
         kind,
@@ -815,12 +817,12 @@ fn told(kind: Kind, text: impl Into<String>) -> Reason {
     }
 }
 
-/// When the attempt of a task began that is under way.
+/// Returns when a task's current attempt started.
 fn begun_at(task: &TaskRow) -> Option<Timestamp> {
     task.attempt_at.or(task.started_at)
 }
 
-/// A task as people find it.
+/// Formats a task as its plan node, label and attempt.
 fn name_of(task: &TaskRow) -> String {
     let item = task
         .label
@@ -838,7 +840,7 @@ fn counted(number: u64, noun: &str) -> String {
     format!("{number} {noun}{plural}")
 }
 
-/// The first of some names, and how many more there are of all.
+/// Lists the first few `names`, and how many of `all` are left out.
 fn named(names: &[String], all: u64) -> String {
     let shown = &names[..names.len().min(NAMED_MAX)];
     match all - shown.len() as u64 {

@@ -15,13 +15,13 @@ use super::refusal::{Refusal, Rejection};
 use crate::config::OidcConfig;
 use crate::words;
 
-/// Longest subject that is shown as it is. A hash is longer, so it cannot equal a subject.
+/// Maximum length of a subject that is displayed unchanged. A hash is longer, so it cannot equal such a subject.
 const SUBJECT_CHARS_MAX: usize = 64;
 
-/// Most characters of a claim's value in a name or an error.
+/// Maximum number of characters of a claim's value in a name or an error.
 const SHOWN_CHARS_MAX: usize = 80;
 
-/// Most values of a claim that an error lists.
+/// Maximum number of a claim's values that an error lists.
 const SHOWN_VALUES_MAX: usize = 5;
 
 /// The claims in which providers put a readable name, in order of preference.
@@ -122,7 +122,7 @@ fn tenant_of(claims: &Value, config: &OidcConfig, role: Role) -> Result<Option<T
             .cloned()
             .collect()
     };
-    // As with keys, every other role is one within a tenant.
+    // As with API keys, every other role is limited to one tenant.
     if has_all && role.may_be_for_all_tenants() {
         return Ok(None);
     }
@@ -139,7 +139,7 @@ fn tenant_of(claims: &Value, config: &OidcConfig, role: Role) -> Result<Option<T
     }
 }
 
-/// Returns the tenants that a value maps to: its own entry, else those of its mail domain.
+/// Returns the tenants that a value maps to: its exact entry, or else the entries for its email domain.
 fn mapped<'a>(value: &str, config: &'a OidcConfig) -> Vec<&'a TenantId> {
     if let Some(tenant) = config.tenants.get(value) {
         return vec![tenant];
@@ -162,12 +162,13 @@ fn display_name(claims: &Value, subject: &str, config: &OidcConfig) -> Option<St
         None if is_opaque => NAME_CLAIMS.into_iter().find_map(text),
         None => None,
     };
-    // With parentheses, one name could pass for the end of an entry and the start of another.
+    // Remove parentheses, with which a name could fake the end of one entry and the start of another.
     name.filter(|name| *name != subject)
         .map(|name| printable(&name.replace(['(', ')'], "")))
 }
 
-/// Whether the provider marks a claim as unverified, or the mail address that it repeats. Entra's flag is `xms_edov`.
+/// Whether the provider marks a claim as unverified, either directly or because it repeats an unverified email address.
+/// Entra's flag is `xms_edov`.
 fn is_unverified(claims: &Value, claim: &str) -> bool {
     let is_denied = |name: &str| flag(claims, name) == Some(false);
     let is_address = find(claims, claim).is_some_and(|value| *value == claims["email"])
@@ -175,12 +176,12 @@ fn is_unverified(claims: &Value, claim: &str) -> bool {
     is_denied(&format!("{claim}_verified")) || (is_address && VERIFICATION_FLAGS.into_iter().any(is_denied))
 }
 
-/// Whether a key of `roles` or `approvers` is a mail domain, such as `@example.com`.
+/// Whether a key of `roles` or `approvers` is an email domain, such as `@example.com`.
 fn is_domain(key: &str) -> bool {
     key.starts_with('@') && key.contains('.')
 }
 
-/// Returns `@DOMAIN` if a claim is the user's mail address and the provider states that it has verified it.
+/// Returns `@DOMAIN` if a claim is the user's email address and the provider marks it as verified.
 fn verified_domain<'a>(claims: &'a Value, claim: &str) -> Option<&'a str> {
     let address = find(claims, claim)
         .filter(|value| **value == claims["email"])?

@@ -12,22 +12,21 @@ use x509_parser::oid_registry::OID_SIG_ED25519;
 use x509_parser::parse_x509_certificate;
 use x509_parser::public_key::PublicKey as CertifiedKey;
 
-/// Most keys of a provider. A token that names none is tried with each.
+/// Maximum number of keys per provider. A token without a key id is tried against each.
 const KEYS_MAX: usize = 64;
 
 /// The first byte of an uncompressed elliptic curve point.
 const UNCOMPRESSED: u8 = 4;
 
-/// A public key, by which signatures are checked.
+/// A provider's public key for verifying signatures.
 pub(super) struct PublicKey {
-    /// Its `kid`.
+    /// The key's `kid`.
     pub(super) id: Option<String>,
-    /// The key itself.
     pub(super) key: DecodingKey,
 }
 
 impl PublicKey {
-    /// Whether it can have signed a token that names this key, or none.
+    /// Whether this key may have signed a token with the key id `id`. A missing id on either side matches.
     pub(super) fn fits(&self, id: Option<&str>) -> bool {
         self.id.as_deref().zip(id).is_none_or(|(own, named)| own == named)
     }
@@ -77,7 +76,8 @@ fn from_parameters(jwk: &Value) -> Option<DecodingKey> {
     }
 }
 
-/// Returns the key of the first certificate in `x5c`. The chain is not checked: the key set is trusted for its origin.
+/// Returns the key of the first certificate in `x5c`. The chain is not verified, because the key set's origin is
+/// trusted.
 fn from_certificate(jwk: &Value) -> Option<DecodingKey> {
     let der = decoded(&jwk["x5c"][0])?;
     let (_, certificate) = parse_x509_certificate(&der).ok()?;

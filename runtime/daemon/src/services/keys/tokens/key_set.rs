@@ -1,36 +1,37 @@
-//! What is known of the keys of an identity provider, and when it is asked for them. Without I/O and without a clock.
+//! The cache of an identity provider's keys, and its refresh schedule. It does no I/O and reads no clock.
 //!
-//! Keys change while tokens of older ones are under way, and a provider may be away for a while. So the last good keys
-//! count until there are newer ones, for a day at most: a key that was taken back must not be good for ever.
+//! Keys rotate while tokens signed by older ones are still in use, and a provider may be unavailable for a while. The
+//! last good keys therefore stay valid until newer ones arrive, but for at most a day, so that a withdrawn key is not
+//! accepted forever.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::jwk::PublicKey;
 
-/// Shortest time between two questions to a provider.
+/// The minimum interval between two fetches from a provider.
 pub(super) const ASK_EVERY: Duration = Duration::from_secs(5);
 
-/// How long a provider is left alone whose keys do for every token that comes.
+/// The refresh interval while the cached keys suffice for every token.
 const READ_EVERY: Duration = Duration::from_mins(10);
 
-/// How long keys count that cannot be read anew.
+/// The maximum age of keys that cannot be refreshed.
 const AGE_MAX: Duration = Duration::from_hours(24);
 
-/// The keys of a provider, and how it answered last. Times are those of the monotonic clock.
+/// A provider's cached keys and the outcome of the last fetch. Times are monotonic.
 #[derive(Clone, Default)]
 pub(super) struct KeySet {
     keys: Arc<[PublicKey]>,
-    /// When the keys were read.
+    /// The time of the last successful fetch.
     read: Option<Duration>,
-    /// When the provider was last asked.
+    /// The time of the last attempted fetch.
     asked: Option<Duration>,
-    /// Why it was asked in vain.
+    /// The error of the last fetch, if it failed.
     trouble: Option<String>,
 }
 
 impl KeySet {
-    /// Takes in what came of asking the provider.
+    /// Applies the result of a fetch.
     pub(super) fn take(&mut self, answer: Result<Vec<PublicKey>, String>, now: Duration) {
         self.asked = Some(now);
         match answer {
@@ -39,7 +40,7 @@ impl KeySet {
         }
     }
 
-    /// The keys that count now; none where there are no good ones.
+    /// Returns the keys that are valid at `now`. The slice is empty if none were fetched or they are too old.
     pub(super) fn keys(&self, now: Duration) -> &[PublicKey] {
         match self.read {
             Some(read) if now.saturating_sub(read) <= AGE_MAX => &self.keys,
@@ -47,18 +48,18 @@ impl KeySet {
         }
     }
 
-    /// Whether the provider can be asked once more.
+    /// Whether the minimum interval since the last fetch has passed.
     pub(super) fn may_ask(&self, now: Duration) -> bool {
         self.asked
             .is_none_or(|asked| now.saturating_sub(asked) >= ASK_EVERY)
     }
 
-    /// Whether the provider has answered yet, or was asked in vain.
+    /// Whether a fetch has completed, successfully or not.
     pub(super) const fn was_asked(&self) -> bool {
         self.asked.is_some()
     }
 
-    /// How long it is left alone, beside the shortest time between two questions, if no caller needs a new key.
+    /// Returns the delay before the next fetch if no caller needs a new key. It is added to the minimum interval.
     pub(super) const fn rest(&self) -> Duration {
         match self.trouble {
             Some(_) => ASK_EVERY,
@@ -66,7 +67,7 @@ impl KeySet {
         }
     }
 
-    /// Why the keys cannot be read anew; nothing where they can.
+    /// Returns the error of the last fetch, if it failed.
     pub(super) fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }

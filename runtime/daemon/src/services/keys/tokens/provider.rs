@@ -1,7 +1,7 @@
-//! One identity provider, which is asked for its keys in the background.
+//! The background task that fetches one identity provider's keys.
 //!
-//! The task belongs to the provider and to no request: a caller that breaks off would otherwise end the question that others
-//! wait for. It asks at most once in 5 seconds, however many tokens name keys that are not known.
+//! The task belongs to the provider and not to a request; otherwise a caller that disconnects would cancel a fetch that
+//! others are waiting for. It fetches at most once every 5 seconds, however many tokens name unknown keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use tracing::warn;
 use super::jwk::public_keys;
 use super::key_set::{ASK_EVERY, KeySet};
 
-/// How long a request waits for new keys. A provider that answers at all has done so by then.
+/// The time for which a request waits for new keys. A working provider responds within it.
 const WAIT: Duration = Duration::from_secs(6);
 
-/// An identity provider at work. It is asked no more when this is dropped.
+/// A handle to an identity provider's keys. Dropping it stops the fetches.
 pub(super) struct Provider {
     known: watch::Receiver<KeySet>,
     wanted: Arc<Notify>,
@@ -28,7 +28,7 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// Begins to ask an issuer. Called within a runtime.
+    /// Starts fetching an issuer's keys. Must be called within a tokio runtime.
     pub(super) fn start(issuer: &str, clock: Arc<dyn Clock>) -> Self {
         let (news, known) = watch::channel(KeySet::default());
         let wanted = Arc::new(Notify::new());
@@ -47,23 +47,23 @@ impl Provider {
         }
     }
 
-    /// What is known of its keys now.
+    /// Returns the currently cached keys.
     pub(super) fn known(&self) -> KeySet {
         self.known.borrow().clone()
     }
 
-    /// Has it asked for its keys once more and waits for the answer, unless it was asked a moment ago.
+    /// Requests a fetch and waits for it, unless the last one was too recent.
     pub(super) async fn renew(&self) {
         let mut known = self.known.clone();
         let may_ask = known.borrow_and_update().may_ask(self.clock.mono());
         if may_ask {
             self.wanted.notify_one();
-            // What is known when the time is over has to do.
+            // After the timeout, continue with the cached keys.
             let _ = time::timeout(WAIT, known.changed()).await;
         }
     }
 
-    /// Why its keys cannot be read; nothing where they can.
+    /// Returns the error of the last fetch, if it failed. Waits for the first fetch if necessary.
     pub(super) async fn trouble(&self) -> Option<String> {
         if !self.known().was_asked() {
             self.renew().await;
@@ -72,7 +72,7 @@ impl Provider {
     }
 }
 
-/// Asks an issuer for its keys again and again: now and then, and sooner where a caller needs one that is not known.
+/// Fetches an issuer's keys periodically, and sooner if a caller needs an unknown key.
 async fn ask(issuer: String, news: watch::Sender<KeySet>, wanted: Arc<Notify>, clock: Arc<dyn Clock>) {
     loop {
         let answer = signing_keys(&issuer).await;
@@ -86,7 +86,7 @@ async fn ask(issuer: String, news: watch::Sender<KeySet>, wanted: Arc<Notify>, c
         news.send_modify(|known| known.take(answer, clock.mono()));
         time::sleep(ASK_EVERY).await;
         let rest = news.borrow().rest();
-        // Time that is over and a caller that waits are the same here.
+        // A timeout and a caller's request both trigger the next fetch.
         let _ = time::timeout(rest, wanted.notified()).await;
     }
 }

@@ -2,31 +2,31 @@
 
 use std::fmt;
 
-/// Why a token is not accepted.
+/// The category of a token's rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// Its form, or that of a claim.
+    /// The token or one of its claims is malformed.
     Form,
-    /// How it is signed.
+    /// The signature algorithm is not accepted.
     Algorithm,
-    /// Who has made it.
+    /// The issuer is not configured.
     Issuer,
-    /// By which key it is signed.
+    /// None of the issuer's keys signed the token.
     Key,
-    /// The keys of its issuer are not known.
+    /// The issuer's keys are unavailable.
     Away,
-    /// For whom it was made.
+    /// The token was issued for another audience.
     Audience,
-    /// When it holds.
+    /// The token has expired or is not valid yet.
     Time,
-    /// The tenant that it names.
+    /// The claims map to no single valid tenant.
     Tenant,
-    /// The roles that it names.
+    /// The claims map to no role.
     Role,
 }
 
 impl Refusal {
-    /// The word of metrics.
+    /// Returns the metric label.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Form => "form",
@@ -56,7 +56,7 @@ impl Refusal {
         }
     }
 
-    /// Returns the rejection with this detail.
+    /// Returns a rejection of this kind with a detail.
     pub(super) const fn because(self, detail: String) -> Rejection {
         Rejection {
             refusal: self,
@@ -65,10 +65,9 @@ impl Refusal {
     }
 }
 
-/// A rejected token's reason, with the offending value where there is one.
+/// The reason why a token was rejected, with the offending value if there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rejection {
-    /// The kind of problem.
     pub(super) refusal: Refusal,
     /// The problem with a signed claim, and its remedy.
     pub(super) detail: Option<String>,

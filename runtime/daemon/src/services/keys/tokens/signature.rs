@@ -1,7 +1,7 @@
-//! Signatures of tokens, checked by `ring`.
+//! Verification of token signatures with `ring`.
 //!
-//! The algorithms that are accepted are those of one table, and all have a public key. So a token that claims a shared
-//! secret is refused before it is looked at: the public key of the provider would pass for that secret.
+//! One table lists the accepted algorithms, and all of them use a public key. A token that claims a shared-secret
+//! algorithm is rejected before verification, because the provider's public key could be passed off as that secret.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
@@ -14,13 +14,13 @@ use ring::signature::{
     UnparsedPublicKey, VerificationAlgorithm,
 };
 
-/// How the signatures of an algorithm are checked.
+/// The `ring` verification method of an algorithm.
 enum Method {
     Rsa(&'static RsaParameters),
     Curve(&'static dyn VerificationAlgorithm),
 }
 
-/// The table of accepted algorithms.
+/// Returns the verification method of an accepted algorithm.
 fn method(algorithm: Algorithm) -> Option<Method> {
     match algorithm {
         Algorithm::RS256 => Some(Method::Rsa(&RSA_PKCS1_2048_8192_SHA256)),
@@ -41,14 +41,14 @@ pub(super) fn is_accepted(algorithm: Algorithm) -> bool {
     method(algorithm).is_some()
 }
 
-/// Has `jsonwebtoken` check signatures in this way. Called before it checks the first one.
+/// Installs this module as the signature verifier of `jsonwebtoken`. Must be called before the first verification.
 pub(super) fn install() {
     static RING: CryptoProvider = CryptoProvider {
         signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
         verifier_factory: |algorithm, key| PublicKeyVerifier::boxed(*algorithm, key),
         key_utils: KeyUtils::new_unimplemented(),
     };
-    // Later calls find it installed.
+    // This fails harmlessly if it is already installed.
     let _ = RING.install_default();
 }
 
@@ -78,7 +78,7 @@ impl Verifier<Vec<u8>> for PublicKeyVerifier {
             (Method::Curve(curve), DecodingKeyKind::SecretOrDer(point)) => {
                 UnparsedPublicKey::new(*curve, point).verify(message, signature)
             }
-            // The key is one of another algorithm.
+            // The key is for a different algorithm.
             _ => return Err(SignatureError::new()),
         };
         checked.map_err(|_| SignatureError::new())

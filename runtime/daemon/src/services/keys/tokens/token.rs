@@ -1,7 +1,7 @@
-//! Whom a token stands for, or why it is refused. Without I/O and without a clock.
+//! Token verification. It does no I/O and reads no clock.
 //!
-//! Everything that counts is signed by a key of the issuer and made for this daemon. `jsonwebtoken` reads the time of the
-//! system, so the time is checked here.
+//! Only claims that are signed by one of the issuer's keys and issued for this daemon are trusted. The validity period
+//! is checked here, because `jsonwebtoken` would read the system clock.
 
 use anthill_contracts::ports::clock::Timestamp;
 use jsonwebtoken::dangerous::insecure_decode_claims;
@@ -15,13 +15,14 @@ use super::refusal::{Refusal, Rejection};
 use super::{claims, signature};
 use crate::config::OidcConfig;
 
-/// What the header of a token may say that it is; most say nothing. A token that tells of a logout, for one, is no access.
+/// The accepted values of the `typ` header, which most tokens omit. Other types, such as a logout token, grant no
+/// access.
 const TYPES: [&str; 3] = ["JWT", "at+jwt", "application/at+jwt"];
 
-/// How far the clocks of a provider and of this machine may differ, in seconds.
+/// The tolerated clock skew between a provider and this machine, in seconds.
 const LEEWAY: f64 = 30.0;
 
-/// Who has made a token, as it says itself. Nothing of it is checked yet.
+/// Returns the issuer that a token claims, without verifying anything.
 pub(super) fn issuer_of(token: &str) -> Result<String, Refusal> {
     #[derive(Deserialize)]
     struct Issued {
@@ -31,7 +32,7 @@ pub(super) fn issuer_of(token: &str) -> Result<String, Refusal> {
     claims.map(|claims| claims.iss).map_err(|_| Refusal::Form)
 }
 
-/// Returns the claims of a token that is signed by one of its issuer's keys, made for this daemon, and valid now.
+/// Returns the claims of a token that is signed by one of its issuer's keys, issued for this daemon, and valid now.
 pub(super) fn verified_claims(
     token: &str,
     keys: &[PublicKey],
@@ -44,7 +45,7 @@ pub(super) fn verified_claims(
     Ok(claims)
 }
 
-/// The claims of a token that one of these keys has signed.
+/// Returns the claims of a token if one of these keys signed it.
 fn signed_claims(token: &str, keys: &[PublicKey], config: &OidcConfig) -> Result<Value, Refusal> {
     signature::install();
     let header = decode_header(token).map_err(|_| Refusal::Form)?;
@@ -75,7 +76,7 @@ fn signed_claims(token: &str, keys: &[PublicKey], config: &OidcConfig) -> Result
     Err(Refusal::Key)
 }
 
-/// Refuses a token that does not hold now.
+/// Rejects a token that has expired or is not valid yet.
 fn check_time(claims: &Value, now: Timestamp) -> Result<(), Refusal> {
     let now = now.0 as f64 / 1000.0;
     let ends = claims.get("exp").and_then(Value::as_f64);

@@ -8,15 +8,15 @@ use serde_json::{Map, Value};
 
 use super::claims::VERIFICATION_FLAGS;
 
-/// How long a response or a failure is cached.
+/// The time for which a response or a failure is cached.
 const LIFETIME: Duration = Duration::from_mins(1);
 
-/// Most access tokens with a cached response.
+/// Maximum number of access tokens with a cached response.
 const TOKENS_MAX: u64 = 1024;
 
 type Response = Result<Option<Map<String, Value>>, String>;
 
-/// The responses of all providers, by issuer and access token.
+/// A cache of all providers' `userinfo` responses, by issuer and access token.
 pub(super) struct Userinfo(Cache<Digest, Response>);
 
 impl Userinfo {
@@ -44,7 +44,7 @@ impl Userinfo {
         if more.get("sub") != claims.get("sub") {
             return Err("it describes another subject".to_owned());
         }
-        // A flag applies only to the address that it came with.
+        // A verification flag applies only to the address that it came with.
         if !claims["email"].is_null() && more.get("email") != claims.get("email") {
             more.retain(|name, _| !VERIFICATION_FLAGS.contains(&name.as_str()));
         }

@@ -17,7 +17,7 @@ use super::{HOUR_MS, Params, Reflection, SUCCESS_MIN, submitter};
 use crate::services::gc::links::Link;
 
 impl Reflection {
-    /// Starts jobs for the runs that end, for as long as it is polled.
+    /// Starts reflection jobs for runs as they end. Runs for as long as it is polled.
     pub(in crate::services::knowledge) async fn reflect_on_runs(&self, control: Option<&dyn ControlStore>) {
         let mut runs = self.knowledge.ended_runs();
         loop {
@@ -89,7 +89,8 @@ impl Reflection {
         Ok(())
     }
 
-    /// Whether a run may have a job. Half of the hourly limit is left to other callers, and a further quarter to failures.
+    /// Whether the hourly limit allows a job for a run. Half of the limit is reserved for other callers, and a further
+    /// quarter for failures.
     fn has_room(&self, tenant: &TenantId, has_failed: bool) -> bool {
         let now = self.clock.now().0;
         let state = self.state();
@@ -101,7 +102,8 @@ impl Reflection {
     }
 }
 
-/// Returns a task's messages, calls and results as text, followed by how it ended. It is empty if the task took no step.
+/// Returns a task's messages, calls and results as text, followed by its outcome. The text is empty if the task took no
+/// step.
 async fn trajectory(jobs: &dyn JobReads, receipt: &Receipt) -> Result<String, UserError> {
     let mut reader = StepReader::new(jobs, receipt.job_id);
     let mut lines = Vec::new();

@@ -1,22 +1,23 @@
-//! The texts that a reflection model reads, and the lesson in its answer.
+//! Text handling for reflection: excerpts for the prompt, and parsing of the lesson in the model's answer.
 
 use anthill_contracts::knowledge::signal::Polarity;
 use anthill_signals::choice::hygiene;
 
-/// The bytes of a long text's start, of the errors in its middle, and of its end that a prompt has.
+/// The sizes in bytes of the parts of a long text that a prompt includes: its start, the errors in its middle, and its
+/// end.
 const START_BYTES: usize = 2000;
 const ERRORS_BYTES: usize = 2000;
 const END_BYTES: usize = 4000;
 
 const ERROR_LINE_BYTES: usize = 300;
 
-/// Returns the part of a caller's text that may go into a prompt, masked.
+/// Returns the part of a caller's text that may go into a prompt, with secrets masked.
 pub(super) fn excerpt(text: &str) -> String {
     let whole = START_BYTES + ERRORS_BYTES + END_BYTES;
     if text.len() <= whole {
         return hygiene::excerpt(text, whole);
     }
-    // It is masked before it is cut, because a cut could hide a secret from the rules.
+    // Mask before truncating, because a truncated secret might no longer match the rules.
     let line = hygiene::excerpt(text, 2 * text.len());
     let start = line.floor_char_boundary(START_BYTES);
     let end = line
@@ -36,7 +37,8 @@ pub(super) fn excerpt(text: &str) -> String {
     parts.join(" […] ")
 }
 
-/// Splits `replace N:` off an answer. Returns the position of the lesson that it names, from 0, and the rest.
+/// Splits a leading `replace N:` off an answer. Returns the zero-based position of the lesson that it names, and the
+/// rest.
 pub(super) fn without_replacement(answer: &str) -> (Option<usize>, &str) {
     let split = answer.split_once(':').and_then(|(label, rest)| {
         let label = label.trim().to_lowercase();
@@ -46,7 +48,8 @@ pub(super) fn without_replacement(answer: &str) -> (Option<usize>, &str) {
     split.unwrap_or((None, answer))
 }
 
-/// Returns the lesson in a model's answer, unless that is `none`: its first line, with the code block or the lines that it introduces.
+/// Parses the lesson in a model's answer: its first line, with the code block or lines that this introduces. Returns
+/// `None` if the answer is `none`.
 pub(super) fn lesson_in(answer: &str) -> Option<(Polarity, String)> {
     let (first, rest) = answer.trim().split_once('\n').unwrap_or((answer.trim(), ""));
     let line = first.trim().trim_start_matches("- ");

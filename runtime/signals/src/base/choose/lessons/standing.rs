@@ -1,4 +1,5 @@
-//! Selects the standing notes of a run. Unlike other conventions they are withheld only on suspicion, which keeps prompts cacheable.
+//! Selects the standing notes of a run. Unlike other conventions, they are rarely withheld unless they seem harmful,
+//! which keeps prompts cacheable.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,19 +14,19 @@ use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::pins;
 use crate::facts::fact::ScopeId;
 
-/// The weight of the last three runs, from which a note can be suspected.
+/// Minimum recent evidence to suspect a note: the decayed weight of three runs.
 const RECENT_RUNS_MIN: f64 = 2.4;
 
-/// A note is suspected if its recent runs succeed less often than this, or fall short of their kind by the margin.
+/// A note is suspect if its recent success rate is below this, or more than `SUSPICIOUS_MARGIN` below that of its kind.
 const SUCCESS_MIN: f64 = 0.1;
 const SUSPICIOUS_MARGIN: f64 = 0.4;
 
-/// A withheld note changes the cached prompt, so this many notes share the audits of one lesson.
+/// The divisor of the audit share for standing notes, since withholding one changes the cached prompt.
 const NOTES_PER_AUDIT: f64 = 12.0;
 
 impl LessonSelector<'_> {
-    /// Takes the notes that fit, and returns them. A job's are cached, so they have a room of their own. An external
-    /// agent's limit is that of its prompt, so they share its room.
+    /// Selects and returns the standing notes that fit. A job's notes are cached, so they have a separate capacity. An
+    /// external agent's limit covers its whole prompt, so its notes share the capacity with other lessons.
     pub(super) fn take_standing_notes(
         &mut self,
         shares_room: bool,
@@ -68,7 +69,8 @@ impl LessonSelector<'_> {
             rest.slots += self.room.slots;
         }
         self.room = rest;
-        // This order is stable. A small model heeds the last notes most, and the earliest mistakes are the most common.
+        // This order is stable. A small model follows the last notes best, and the earliest mistakes are the most
+        // common.
         notes.sort_by_key(|note| {
             let lesson = &self.choice.signals[note.place];
             Reverse((lesson.created, lesson.id))
@@ -76,7 +78,7 @@ impl LessonSelector<'_> {
         notes
     }
 
-    /// Returns whether a lesson was weighed as a note, or is about the same error of a tool as one that was.
+    /// Returns whether a lesson was considered as a standing note, or is about the same tool error as one that was.
     pub(super) fn is_among_notes(&self, lesson: &Signal) -> bool {
         let error = tool_error(lesson);
         self.notes

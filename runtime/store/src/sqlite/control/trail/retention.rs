@@ -1,6 +1,7 @@
-//! Removal of the oldest audit entries. It moves the anchors of their chains, and records the flaws that it would otherwise erase.
+//! Retention of audit entries. Removing the oldest ones moves the anchors of their chains, and records any violations
+//! that the removal would erase.
 //!
-//! Everything here runs within the caller's write transaction.
+//! All functions run within the caller's write transaction.
 
 use anthill_contracts::ports::clock::Timestamp;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
@@ -19,7 +20,8 @@ pub(super) fn cap(conn: &Connection, tenant: Option<&str>, entries_max: u32) -> 
     Ok(())
 }
 
-/// Removes the entries that precede the first one at or after `before`, and older findings. Returns the number of entries.
+/// Removes the entries that precede the first one at or after `before`, and older findings. Returns the number of
+/// entries removed.
 pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<usize> {
     let condition =
         "number < coalesce((SELECT number FROM audit WHERE at >= ?1 ORDER BY number LIMIT 1), ?2)";
@@ -32,7 +34,7 @@ pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<u
     Ok(removed)
 }
 
-/// Verifies and removes the entries that meet an SQL condition, which must select the oldest ones of each chain.
+/// Verifies and removes the entries that match an SQL condition, which must select the oldest ones of each chain.
 fn remove(conn: &Connection, condition: &str, values: &[&dyn ToSql]) -> rusqlite::Result<usize> {
     let mut ends = Ends::open(&sealed(conn)?);
     ends.remove(walk(conn, &ends, condition, values)?);

@@ -17,9 +17,11 @@ const FORMAT_LOGGED: u32 = 2;
 /// The first format whose entries are chained.
 const FORMAT_CHAINED: u32 = 3;
 
-/// Verifies the audit log of a data directory without changing it, also while other processes write. Blocks on the disk.
+/// Verifies the audit log of a data directory without changing it, even while other processes write. Blocks on disk
+/// I/O.
 ///
-/// Returns `None` if the directory never had a control database. Entries of format 2 are checked only against their own hashes.
+/// Returns `None` if the directory never had a control database. Entries of format 2 are checked only against their own
+/// hashes.
 pub fn verify_trail(dir: &Path) -> Result<Option<TrailReport>, StoreError> {
     let file = dir.join(CONTROL_FILE);
     if !file.try_exists().map_err(|error| io_failure(&file, &error))? {

@@ -1,4 +1,4 @@
-//! Name resolution for HTTP tools: a host name may lead to public addresses only, unless the operator allows more.
+//! DNS resolution for HTTP tools. A host name may only resolve to public addresses, unless the operator allows more.
 
 use std::error::Error;
 use std::fmt;
@@ -10,7 +10,7 @@ use anthill_text::network::NetworkRules;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Proxy, Url};
 
-/// A name that stands for no public address.
+/// The error for a host name that resolves to a disallowed address.
 #[derive(Debug)]
 pub(super) struct PrivateName(pub(super) String);
 
@@ -27,7 +27,7 @@ impl fmt::Display for PrivateName {
 
 impl Error for PrivateName {}
 
-/// Looks names up as every program of this machine does.
+/// The operating system's resolver.
 pub(super) struct SystemNames;
 
 impl Resolve for SystemNames {
@@ -39,10 +39,11 @@ impl Resolve for SystemNames {
     }
 }
 
-/// The longest lookup of a name that a proxy will resolve. Behind one, outside names often get no answer.
+/// Timeout for locally resolving a name that a proxy will resolve. Behind a proxy, lookups of external names often get
+/// no response.
 const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
-/// Keeps those of a name's addresses that the rules admit.
+/// A resolver that only returns addresses that the network rules allow.
 pub(super) struct AdmittedNames(pub(super) Arc<dyn Resolve>, pub(super) NetworkRules);
 
 impl Resolve for AdmittedNames {
@@ -79,10 +80,11 @@ impl Resolve for AdmittedNames {
     }
 }
 
-/// The name of the proxy in a request for a literal address.
+/// The placeholder host name for the proxy, used if a request's host is an IP address.
 const PROXY: &str = "proxy.invalid";
 
-/// Returns a proxy that goes by the name of each request's host. So the resolver still checks that name, and then answers with the proxy's address.
+/// Returns a proxy whose host name is replaced with that of each request. The resolver therefore still checks the
+/// request's host, and then returns the proxy's address.
 pub(super) fn checked_proxy(proxy: Url, rules: NetworkRules) -> Proxy {
     Proxy::custom(move |url| {
         let mut renamed = proxy.clone();

@@ -1,7 +1,7 @@
-//! Sends a write over HTTP, once, and classifies the response.
+//! Sends a write over HTTP without retries, and classifies the response.
 //!
-//! Each send opens its own connection. A pooled one may have been closed by the server, which the client cannot tell from
-//! a lost response, or hides by sending the request again.
+//! Each write opens a new connection. The server may have closed a pooled one, and the client then either cannot
+//! distinguish that from a lost response or silently resends the request.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use url::form_urlencoded::Serializer;
 use super::super::{OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, shortened};
 use super::{Pages, Postponement, Request, built, encoding_of, lost, postponement, read_body, refused};
 
-/// Timeout for connecting. Unlike the tool's own timeout, it proves that nothing was sent.
+/// Unlike the tool's overall timeout, a connect timeout proves that nothing was sent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Pages {
@@ -73,7 +73,7 @@ impl Pages {
                 .or_insert(HeaderValue::from_static(kind));
             sending = sending.body(body);
         }
-        // The client's timeout also ends a stalled body, and leaves the status that has already arrived.
+        // The client's timeout also ends a stalled body, while preserving the status that has already arrived.
         let timeout = Duration::from_secs(u64::from(request.call.seconds_max));
         Ok(sending.headers(headers).timeout(timeout))
     }
@@ -120,7 +120,7 @@ async fn outcome(request: &Request<'_>, response: Response) -> WriteOutcome {
     }
 }
 
-/// Returns as much of a body as can be read, redacted.
+/// Returns as much of the body as can be read, with secrets redacted.
 async fn best_text(request: &Request<'_>, response: Response) -> String {
     let encoding = encoding_of(response.headers());
     let mut bytes = Vec::new();
