@@ -1,4 +1,4 @@
-//! What the tests of this crate stand on: a job about ants, and the roles of the bundle that comes with the program.
+//! Test fixtures for this crate: a job about ants, and the roles of the built-in bundle.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,10 +1,11 @@
-//! The whole program with parts of roles of our own, written in Rust: a role, a composer and a check.
+//! The anthill program, extended with a role, a composer and a check that are written in Rust.
 //!
 //! ```sh
 //! cargo run --example native -- run examples/native/job.toml
 //! ```
 //!
-//! The bundle beside this file names the parts; everything else (plans, budgets, record, knowledge) is as for any role.
+//! The bundle beside this file refers to them by name. Plans, budgets, the journal and knowledge work as for any other
+//! role.
 
 use std::process::ExitCode;
 
@@ -27,7 +28,7 @@ fn main() -> ExitCode {
     anthill::run_with(std::env::args_os(), natives)
 }
 
-/// A role that asks no model: the headings of a document, in their order.
+/// A role that lists a document's headings in order, without calling a model.
 struct Outline;
 
 impl NativeRole for Outline {
@@ -44,7 +45,8 @@ impl NativeRole for Outline {
     }
 }
 
-/// Prepares the work of a role's model: it is shown the opening of a document alone, and its answer gets the path in front.
+/// A composer that shows the model only the first passage of a document, and prefixes its answer with the document's
+/// path.
 struct Opening;
 
 struct Opened {
@@ -88,7 +90,7 @@ impl Composition for Opened {
     }
 }
 
-/// Holds work to the length that the job's params allow.
+/// A check that rejects work with more words than the job's params allow.
 struct Short;
 
 impl Check for Short {

@@ -1,4 +1,4 @@
-//! What the tests of this crate stand on: the roles of the bundle that comes with the program.
+//! Test fixture for this crate: the roles of the built-in bundle.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};

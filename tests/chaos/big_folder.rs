@@ -1,4 +1,4 @@
-//! A folder that was not prepared: many files, some of them no documents, one very large.
+//! A messy input folder with many files, including non-documents and one very large file.
 
 use std::fs;
 use std::path::Path;

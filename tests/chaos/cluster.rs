@@ -1,7 +1,7 @@
-//! Five daemons on a database with a synchronous replica, under a steady stream of jobs, while nodes, connections and the
-//! database fail.
+//! Five daemons on a database with a synchronous replica, under a steady stream of jobs, while nodes, connections and
+//! the database fail.
 //!
-//! The client's acknowledgements and the records of the servers that the jobs call decide what must be in the database.
+//! The database is checked against the client's acknowledgements and the records of the servers that the jobs call.
 
 mod client;
 mod faults;

@@ -1,5 +1,5 @@
-//! The job that is disturbed: the repository's own example on a model that takes its time, and what comes out of it
-//! when nothing disturbs it.
+//! The job into which faults are injected: the repository's example on a slow model, and its reference result without
+//! faults.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

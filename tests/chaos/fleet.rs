@@ -1,9 +1,9 @@
-//! Five daemons that share what they learn, at work on jobs, while one of them is killed, stopped or out of disk, or the network
-//! between them is cut or loses messages.
+//! Five daemons that share knowledge and run jobs, while one is killed, stopped or out of disk, or the network is
+//! partitioned or loses messages.
 //!
-//! Each fault is over before the next one comes. Then every fact that was acknowledged has to be on every node, soon; what the
-//! nodes have learned has to be the same to the last byte; and the jobs of all daemons have to end as if nothing had been. Those on
-//! call are [told](watched) of each fault, and of nothing else.
+//! Each fault ends before the next starts. Afterwards, every acknowledged fact must soon be on every node, the nodes'
+//! knowledge must be byte-identical, and all jobs must end as they would without faults. Each fault must fire its
+//! [alerts](watched), and no others.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};

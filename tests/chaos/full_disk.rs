@@ -1,5 +1,5 @@
-//! A disk that is full in the middle of a job: one line says so, nothing acknowledged is lost, and with more space the
-//! job goes on.
+//! The disk fills up during a job: one line reports it, nothing acknowledged is lost, and the job resumes once there is
+//! space.
 
 use crate::colony::{Colony, SLOW, UNDISTURBED};
 

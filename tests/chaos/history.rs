@@ -1,7 +1,7 @@
-//! A job's history as `job events --json` tells it, and what must hold of every history.
+//! A job's history as printed by `job events --json`, and the invariants of every history.
 //!
-//! The checks are written against the journal's words alone and share no code with the lead: whoever folds events
-//! wrongly must not be asked whether the fold is right.
+//! The checks use only the printed events and share no code with the lead, so that a bug in its fold cannot hide
+//! itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 

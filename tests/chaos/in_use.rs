@@ -1,4 +1,4 @@
-//! One process works in a data directory; others may look.
+//! Only one process may write to a data directory, while others may read it.
 
 use crate::colony::{Colony, SLOW, words};
 

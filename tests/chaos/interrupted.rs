@@ -1,4 +1,4 @@
-//! Ctrl-C: the first one stops in order, the second one at once; both lose nothing.
+//! The first Ctrl-C stops gracefully and the second immediately. Neither loses data.
 
 use anthill_kit::running::Running;
 use rusqlite::{Connection, TransactionBehavior};

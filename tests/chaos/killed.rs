@@ -1,5 +1,5 @@
-//! `kill -9` at any moment, of a new job and of one that goes on: the same brief, no step twice, nothing that was
-//! shown is gone.
+//! `kill -9` at any moment of a new or resumed job: the brief is the same, no step is repeated, and nothing that was
+//! displayed is lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

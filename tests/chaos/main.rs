@@ -1,7 +1,7 @@
-//! Real processes that are killed, interrupted, starved of disk and of models, and resumed.
+//! Chaos tests on real processes, which are killed, interrupted, deprived of disk space or models, and resumed.
 //!
-//! The measure is always the same: the job ends with the bytes of an undisturbed run, its journal is whole, and no
-//! step was paid for twice. Each test prints its seed; `CHAOS_SEED` plays the same moments again.
+//! In every test, the job must end with the same bytes as an undisturbed run, with an intact journal, and without
+//! paying for a step twice. Each test prints its seed; set `CHAOS_SEED` to replay the same timing.
 
 mod big_folder;
 mod cluster;

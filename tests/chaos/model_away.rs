@@ -1,4 +1,4 @@
-//! A model that goes away in the middle of a job: the job pauses, keeps what it has, and goes on when the model is back.
+//! A model becomes unavailable during a job: the job pauses, retains its work, and resumes when the model is back.
 
 use crate::colony::{Colony, SLOW};
 

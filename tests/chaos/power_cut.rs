@@ -1,8 +1,8 @@
-//! The power goes while a job runs: what was shown of it stands on the disk, and the job goes on to the same brief.
+//! A power cut during a job: everything that was displayed is on disk, and the job resumes to the same brief.
 //!
-//! `kill -9` leaves the kernel with everything that was written; a power cut leaves what was synced. So the data directory
-//! lies on a file system of its own, made in a file, which writes nothing back by itself for a minute. A copy of that file
-//! is what a disk holds when the power goes. It takes root and loop devices.
+//! After `kill -9` the kernel still has every write, but a power cut leaves only what was synced. The data directory is
+//! therefore on its own file-backed file system, which delays writeback for a minute. A copy of the backing file is the
+//! state of the disk at a power cut. Requires root and loop devices.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Where the tests' random moments come from.
+//! Seeding of the tests' random timing.
 
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_kit::extent::extent;

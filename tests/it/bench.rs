@@ -1,4 +1,4 @@
-//! The benches, as people call them: figures as JSON, and nothing left behind.
+//! The `bench` commands print their statistics as JSON and leave no files behind.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Roles as people bring them: from a folder, as programs in any language, and as the brief under other names.
+//! User-defined roles: loaded from a directory, written as programs in any language, or copied from the built-in brief
+//! under other names.
 
 use std::path::{Path, PathBuf};
 

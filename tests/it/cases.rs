@@ -1,4 +1,5 @@
-//! Trouble that users of comparable programs have met: each case with its right value, and others of its kind.
+//! Regression cases for problems that users of similar tools have reported, each with its expected result and related
+//! variants.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! The command line itself: help, codes, schemas, completions, the doctor.
+//! The command line: help, error codes, schemas, completions and `doctor`.
 
 use std::ffi::OsString;
 use std::net::TcpListener;

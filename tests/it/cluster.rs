@@ -1,4 +1,4 @@
-//! Several daemons on one `PostgreSQL` database, as their users see them.
+//! End-to-end tests of several daemons that share one `PostgreSQL` database.
 
 mod budgets;
 mod console;

@@ -1,6 +1,7 @@
-//! The two compatibility promises: data that a release stored opens whole, and programs written against a release keep working.
+//! The two compatibility guarantees: data stored by a release opens intact, and programs written against a release keep
+//! working.
 //!
-//! `tests/compat/` holds what each release wrote and offered; its README explains how to add one.
+//! `tests/compat/` holds each release's data and public surface; its README explains how to add a release.
 
 mod data;
 pub(crate) mod fixture;

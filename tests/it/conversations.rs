@@ -1,4 +1,4 @@
-//! Conversations on a real daemon, with a model that does what each message says.
+//! Conversations on a real daemon, with a mock model that follows the commands in each message.
 
 use std::io::{BufRead as _, BufReader};
 use std::time::Duration;

@@ -1,17 +1,17 @@
-//! Against servers that we did not write: llama.cpp with a scripted model, and the `LiteLLM` proxy in front of it.
+//! Tests against third-party servers: llama.cpp with a scripted model, and the `LiteLLM` proxy in front of it.
 //!
-//! Both come from `PyPI`, pinned in `tests/counterparts/requirements.txt`; `.ci/run` installs them and demands them by
-//! `ANTHILL_COUNTERPARTS`. Where they are not installed the tests say so and pass, because a machine with nothing but a
-//! compiler must be able to test. To have them run, once:
+//! Both come from `PyPI` and are pinned in `tests/counterparts/requirements.txt`. `.ci/run` installs them and sets
+//! `ANTHILL_COUNTERPARTS` to make them mandatory. Otherwise, if they are missing, the tests print a notice and pass, so
+//! that a compiler is enough to run the suite. To install them:
 //!
 //! ```sh
 //! python3 -m venv target/counterparts/venv
 //! target/counterparts/venv/bin/pip install -r tests/counterparts/requirements.txt
 //! ```
 //!
-//! Mocks stand beside the providers; they show what the protocols say. These show what servers do. The scripted model
-//! needs no weights and always says the same (`tests/counterparts/scripted_model.py`): one sentence, which it also claims
-//! and quotes of every document that it reads. So it invents, and the critic has something to refuse.
+//! The providers' mocks cover what the protocols specify; these tests cover what real servers do. The scripted model
+//! (`tests/counterparts/scripted_model.py`) needs no weights and always returns the same sentence, which it also claims
+//! and quotes for every document. Such quotes are fabricated, which gives the critic something to reject.
 
 mod account;
 mod budgets;

@@ -1,4 +1,4 @@
-//! `anthill demo`: its story, its figures, and what it leaves behind.
+//! `anthill demo`: its narration, its statistics, and the files that it creates.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::wait::wait_for;

@@ -1,4 +1,4 @@
-//! A daemon as it is deployed: behind a proxy, in a container, and among nodes that come and go.
+//! A daemon as it is deployed: behind a proxy, in a container, and with nodes that join and leave.
 
 use std::process::Command;
 use std::sync::{Arc, OnceLock};

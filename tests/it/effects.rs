@@ -1,4 +1,4 @@
-//! Agents that act: write tools, approvals, policy, draft mode, compensation and audit.
+//! Agents with side effects: write tools, approvals, policy, draft mode, compensation and audit.
 
 mod audit_log;
 mod commands;

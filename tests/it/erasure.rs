@@ -1,4 +1,4 @@
-//! Erased and collected data is in no file, response, backup or dump.
+//! Erased and garbage-collected data appears in no file, response, backup or dump.
 
 use std::fs;
 use std::io::Read as _;

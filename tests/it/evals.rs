@@ -1,4 +1,4 @@
-//! Evals of bundles: run with and without trouble, made of jobs, and compared.
+//! Bundle evals: running them with and without injected faults, recording them from jobs, and comparing bundles.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! Agents that anthill does not run: their three calls, reflection, curation and the MCP server.
+//! External agents, which anthill does not run: their three calls (recall, outcome and propose), reflection, curation
+//! and the MCP server.
 
 use anthill_kit::http::Reply;
 use anthill_kit::served::Served;

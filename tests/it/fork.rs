@@ -1,4 +1,4 @@
-//! `anthill job fork`: what is served from the record, what runs live, and what is never sent twice.
+//! `anthill job fork`: replay from the parent's record, live execution, and write deduplication.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

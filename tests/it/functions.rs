@@ -1,4 +1,4 @@
-//! Python functions as tools and checks, and the parts that are loaded beside roles wherever those are.
+//! Python functions as tools and checks, and the bundle files that are loaded from next to the roles in every layout.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::finished::Finished;

@@ -1,4 +1,4 @@
-//! Workers and the model endpoint, spoken to in plain HTTP. The SDKs have tests of their own.
+//! Workers and the model endpoint, tested over plain HTTP. The SDKs have their own tests.
 
 mod billing;
 mod cluster;

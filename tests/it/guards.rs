@@ -1,4 +1,5 @@
-//! Learned guards from end to end: what two nodes have proven comes in a file, and stops a call of another node's agent.
+//! Learned guards, end to end. A guard that two nodes have proven is imported from a file and blocks a tool call on a
+//! third.
 
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;

@@ -1,4 +1,4 @@
-//! Files and programs as people have them.
+//! Real-world input files and programs.
 
 mod agent_files;
 mod archives;

@@ -1,5 +1,5 @@
-//! What one job learns helps the next one: measured on two folders of documents of the same kinds, by answers that are
-//! known beforehand.
+//! Knowledge from one job improves the next. This is measured against known answers, on two folders of similar
+//! documents.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::extent::extent;

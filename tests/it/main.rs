@@ -1,4 +1,5 @@
-//! The real binary, from its command line to its exit code. One test binary; a file per subject.
+//! End-to-end tests of the real binary, from command line to exit code. They form one test binary, with a file per
+//! subject.
 
 mod bench;
 mod bundles;

@@ -1,5 +1,5 @@
-//! The main job over the real binary: a brief with checked quotations, reuse, resumption, and the commands that look
-//! at what happened.
+//! The main job on the real binary: a brief with checked quotations, reuse, resumption, and the commands that inspect a
+//! job.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};

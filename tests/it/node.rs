@@ -1,4 +1,4 @@
-//! Whole jobs through a node in this process: real store, real tools, real agents, and a provider that errs on demand.
+//! Whole jobs on an in-process node, with a real store, tools and agents, and a provider that fails on demand.
 
 mod asked;
 mod callers;

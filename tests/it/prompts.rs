@@ -1,4 +1,4 @@
-//! What a model reads, tested with a model that knows only its request.
+//! Prompt contents, tested with a mock model that knows only its request.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::finished::Finished;

@@ -1,4 +1,4 @@
-//! Rollouts on a real daemon: shadows, canaries, rollbacks and what they un-learn, and the two guides.
+//! Rollouts on a real daemon: shadows, canaries, rollbacks and their unlearning, and the rollout and incident guides.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Runs are routed between models: two scripted ones with a price each, of which the cheap one reads Markdown well and
-//! HTML badly.
+//! Routing between two scripted models with different prices. The cheap one reads Markdown well and HTML badly.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};

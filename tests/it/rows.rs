@@ -1,4 +1,4 @@
-//! Jobs over the rows of a table, from the command to the file.
+//! End-to-end tests of jobs over the rows of a table, from the command line to the output file.
 
 use anthill_kit::finished::Finished;
 use anthill_kit::model_server::{Call, Response};

@@ -1,5 +1,5 @@
-//! Equal jobs on equal knowledge have equal results: whoever runs them, with how many workers, and whatever was killed
-//! in between. What is drawn is drawn from content, so another question draws otherwise.
+//! Determinism tests: the same job with the same knowledge gives the same result, regardless of who runs it, the number
+//! of workers and any kills. Random choices are seeded from the job's content, so a different goal changes them.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};

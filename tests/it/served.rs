@@ -1,4 +1,4 @@
-//! A daemon as its callers meet it: the real program, over its socket and over HTTP.
+//! Black-box tests of the real daemon binary, over its socket and over HTTP.
 
 mod audit;
 mod backup;

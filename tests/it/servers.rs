@@ -1,4 +1,4 @@
-//! The MCP client: bundles whose tools are those of MCP servers.
+//! Tests of the MCP client, with bundles whose tools come from MCP servers.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::counterparts::missing;

@@ -1,4 +1,4 @@
-//! Shapes of reasoning, from job files to results: width, debate, subtasks, cards, the advisor, coordination and reuse.
+//! End-to-end tests of reasoning shapes: width, debate, subtasks, role cards, the advisor, coordination and reuse.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

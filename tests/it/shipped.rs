@@ -1,4 +1,5 @@
-//! What the program ships of its strategies is what they come to on its own documents, and no more than a beginning.
+//! Tests of the shipped evidence for strategies: it matches measurements on the bundled documents and serves only as a
+//! starting point.
 
 use std::collections::BTreeMap;
 use std::path::Path;

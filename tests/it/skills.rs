@@ -1,4 +1,4 @@
-//! Agent Skills in a bundle, and an agent file that runs without any other file.
+//! Tests of Agent Skills in bundles, and of standalone agent files.
 
 use anthill_kit::model_server::ToolAsk;
 use anthill_kit::served::Served;

@@ -1,4 +1,4 @@
-//! `anthill chat` in a terminal, and with a pipe.
+//! Tests of `anthill chat`, in a terminal and over a pipe.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! The house rules, as tests: what no test checks is a wish.
+//! Repository conventions, enforced as tests.
 //!
-//! Each rule is a function from something small (a source file, a manifest, a list of names) to its flaws, so that it
-//! is tested twice: on a bad example, where it must find them, and on the whole repository, where it must find none.
-//! The choice rejected was a script beside the tests: it would be run by some and not by others.
+//! Each rule is a function from a small input (a source file, a manifest or a list of names) to its violations. It is
+//! tested twice: it must find violations in a bad example, and none in the whole repository. A separate script is not
+//! used, because not everyone would run it.
 
 mod alerts;
 mod arrow;

@@ -1,4 +1,4 @@
-//! Jobs against a mock vendor that rejects and bills as the real ones do.
+//! Tests of jobs against a mock vendor that rejects and bills requests as real vendors do.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::finished::Finished;

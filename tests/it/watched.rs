@@ -1,4 +1,5 @@
-//! Daemons as an engineer on call sees them: what they export, and what is made of it.
+//! Observability tests: the metrics and traces that daemons export, and the alerts, dashboards and commands used to
+//! diagnose them.
 
 mod alerts;
 mod diff;

@@ -1,4 +1,4 @@
-//! Workspaces: the tools on a private copy, the patch, and applying it.
+//! Tests of workspaces: the tools that work on a private copy, the resulting patch, and applying it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,5 @@
-//! Wrong input: one line with a code and a remedy, a documented exit code, and nothing lost.
+//! Tests of invalid input: each error is one line with a code and a remedy, has a documented exit code, and loses no
+//! data.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;

@@ -1,8 +1,8 @@
-//! A simulated agent: the real step loop, and a mind that never says the same thing twice.
+//! A simulated agent: the real step loop with a model that never repeats an answer.
 //!
-//! What a model answers is drawn anew for every call. A run in which a repeated call gave the same answer would hide
-//! every bug that two leads of one job can make. What a tool brings is new each time as well, but for the part by which
-//! the step loop sees that an agent gets nowhere.
+//! The model's answer is random on every call, because identical answers to a repeated call would hide every bug caused
+//! by two leads of one job. Tool results differ each time too, except for the part that the step loop uses to detect
+//! stalls.
 
 use anthill_actors::agent::{AgentKey, AgentKind, Reservation};
 use anthill_actors::review::Subject;

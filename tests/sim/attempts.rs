@@ -1,8 +1,7 @@
-//! How attempts end and what follows from it, in books of our own: what leads have heard of their agents, held against
-//! the journal.
+//! Independent tracking of attempt outcomes: checks what leads learned from their agents against the journal.
 //!
-//! An attempt ends once, for the reason that its lead has heard, and nothing is recorded in it after that. A larger model
-//! takes a task over only where work was refused or its agent has stalled, and no smaller one works on the task again.
+//! An attempt ends once, for the reason that its lead received, and nothing is recorded in it afterwards. A task
+//! escalates to a larger model only if its work was rejected or its agent stalled, and never returns to a smaller one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The blackboards of the leads: the shipped state, which dies and is opened anew while agents post.
+//! The leads' blackboards: the production state, which crashes and is reopened while agents post.
 
 use std::sync::Arc;
 

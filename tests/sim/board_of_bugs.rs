@@ -1,10 +1,10 @@
-//! The board of seeded bugs: each is planted in turn, and must be found within a thousand seeds.
+//! Mutation tests of the oracle: each seeded bug is enabled in turn, and must be found within a thousand seeds.
 //!
-//! A checker that has never found anything proves nothing. The machines' own checks are switched off here, and so are
-//! promises that look broken before a crash has broken them: a bug must be found by what it does to others.
+//! A checker that has never found a bug proves nothing. The state machines' own checks are disabled here, and so are
+//! checks for guarantees that no crash has actually broken yet: a bug must be found by its externally visible effects.
 //!
-//! A bug is hunted until it was found ten times. That tells how rare its traces are, and most bugs need a fraction of the
-//! thousand seeds for it.
+//! In full runs, the search continues until a bug has been found ten times, which shows how rare its failures are. Most
+//! bugs need only a fraction of the thousand seeds for that.
 
 use anthill_kit::extent::extent;
 use anthill_supervisors::lead::machine::LeadBugs;

@@ -1,4 +1,4 @@
-//! Budgets, kept a second time: what the journal says was reserved, spent and given back, by sums of its own.
+//! Independent budget accounting: sums the amounts that the journal records as reserved, spent and released.
 
 use std::collections::{BTreeMap, BTreeSet};
 

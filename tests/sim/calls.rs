@@ -1,7 +1,7 @@
-//! Agents of `tool` nodes: the shipped loop of programs, under a program that makes one call and asks no model.
+//! Agents of `tool` nodes: the production program loop, running a program that makes one tool call and no model calls.
 //!
-//! The program is that of the runtime, as far as it matters here: where the outcome of its call is unknown, it makes the
-//! call again, and a known outcome that is on record is its work.
+//! The program matches the runtime's in the relevant respects: it repeats a call whose outcome is unknown, and a known,
+//! journaled outcome becomes its output.
 
 use std::sync::Arc;
 

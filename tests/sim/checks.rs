@@ -1,7 +1,8 @@
-//! What must hold, seen from outside the machines: the journal as it becomes durable, and what was promised to others.
+//! The oracle: checks invariants from outside the state machines, against the durable journal and what was acknowledged
+//! to others.
 //!
-//! The oracle reads every durable frame as bytes and keeps its own books. It knows nothing of what the lead believes,
-//! so that a bug that the lead shares with its own self-check is still found.
+//! It decodes every durable frame from bytes and maintains its own state. It does not use the lead's state, so it also
+//! finds bugs that the lead shares with its self-check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

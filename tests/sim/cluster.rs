@@ -1,8 +1,8 @@
-//! The simulator of a cluster: three to five nodes over one store, with the production tables, lease machine, journal head and budget
-//! chunks. Leads are reduced to a list of model calls and writes; `run` and `effects` simulate the real ones.
+//! The cluster simulator: three to five nodes on one store, with the production tables, lease machine, journal head and
+//! budget chunks. Leads are reduced to a list of model calls and writes; `run` and `effects` simulate the real ones.
 //!
-//! For 40 s nodes crash, freeze and are cut off, their wall clocks jump, commits lose their replies, the store is unavailable, and an
-//! operator uses `kill`. Then the faults end, and every acknowledged job must end too.
+//! For 40 s, nodes crash, freeze and are disconnected, their wall clocks jump, commits lose their replies, the store is
+//! unavailable, and an operator uses `kill`. Then the faults stop, and every acknowledged job must end.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The agents of a lead: what they do with orders, answers and tools.
+//! Drives a lead's agents: handles their orders, model responses and tool calls.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Every choice of a simulated run: one generator, seeded with one number.
+//! The single seeded random number generator behind every choice in a simulated run.
 
 /// Draws numbers from a seed.
 #[derive(Debug, Clone)]

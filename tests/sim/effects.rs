@@ -1,7 +1,8 @@
-//! Histories of jobs that write: the real lead with its ledger, approvals and policy, among faulty agents, receivers and people.
+//! Simulates jobs that write: the real lead with its ledger, approvals and policy, against faulty agents, receivers and
+//! people.
 //!
-//! The oracle compares what receivers applied with the durable journal. One node runs the job; a crash takes its agents and its
-//! unsynced frames, while requests that it has sent still arrive.
+//! The oracle compares the writes that receivers applied with the durable journal. One node runs the job. A crash loses
+//! its agents and unsynced frames, but requests that it has already sent still arrive.
 
 use anthill_kit::extent::extent;
 use anthill_supervisors::lead::machine::LeadBugs;

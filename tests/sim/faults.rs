@@ -1,6 +1,6 @@
-//! Crashes, at named sites: before and after each of them.
+//! Crash injection before and after named sites.
 //!
-//! A crash that nothing was hurt by proves nothing, so those that were effective are counted apart.
+//! A crash that affects nothing proves nothing, so crashes that had an effect are counted separately.
 
 use crate::dice::Dice;
 use crate::swarm::{Rarity, Weather};

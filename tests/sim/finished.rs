@@ -1,8 +1,9 @@
-//! What the lead's machine hands out, held against the journal: an agent, the knowledge and a reader of a partial result
-//! are told what the durable journal says, and all of it.
+//! Checks the lead's outputs against the journal: agents, the knowledge actor and readers of partial results must get
+//! exactly what the durable journal contains.
 //!
-//! The expectations are worked out anew here, from the truth and from the plan alone. A lead that has more decided than
-//! is durable, or that has lost the job, is passed over: both are met a thousand times when they have not.
+//! Expected values are computed independently, from the durable journal and the plan alone. A lead is skipped while it
+//! has decisions that are not yet durable, or after it has lost the job. The many remaining cases provide enough
+//! coverage.
 
 use std::collections::BTreeSet;
 

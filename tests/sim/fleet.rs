@@ -1,10 +1,11 @@
-//! The simulator of a fleet: the shipped machines of three to nine nodes, for membership, exchange and knowledge, over a
-//! network and disks that fail.
+//! The fleet simulator: three to nine nodes with the production state machines for membership, replication and
+//! knowledge, on a faulty network and faulty disks.
 //!
-//! A history begins with a storm. Nodes work while connections break, lose messages and are cut in one direction, processes
-//! die with unsynced writes or stand still, disks fill up, clocks jump, nodes join, one is revoked, and one lies or asks for what
-//! it has no right to. Then everything heals, and the nodes have a minute to agree with each other and with what they have
-//! promised. Rejected: asking for agreement after each step. Nodes that are apart may differ, and how far is a matter of taste.
+//! A history starts with a period of faults. While the nodes work, connections break, lose messages or fail in one
+//! direction, processes freeze or crash with unsynced writes, disks fill up, clocks jump, nodes join, one is revoked,
+//! and one forges facts or requests data that it may not have. Then all faults heal, and the nodes have a minute to
+//! converge on a state that includes everything they acknowledged. Agreement is not checked after each step, because
+//! disconnected nodes may differ and any limit on the difference would be arbitrary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

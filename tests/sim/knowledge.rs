@@ -1,8 +1,8 @@
-//! The knowledge as a job's leads meet it: sometimes slow, away, or answering when no lead listens any more.
+//! The simulated knowledge actor. It may be slow or unavailable, or reply after the lead is gone.
 //!
-//! It never gives the same answer twice. A knowledge that remembered its receipts would hide every lead that asks
-//! again for what is on record. What it knows grows with every question, as in a fleet that works beside the job; what
-//! it holds for the job stays, unless it is lost.
+//! It never gives the same reply twice, because remembering receipts would hide leads that repeat a journaled recall.
+//! Its knowledge grows with every query, as in a fleet that works alongside the job. The snapshot pinned for the job
+//! stays the same, unless it is lost.
 
 use anthill_actors::agent::AgentKey;
 use anthill_contracts::digest::Digest;

@@ -1,11 +1,11 @@
-//! The simulator: lead, step loop, blackboard, ledger and journal head as they run in production, under a scheduler
-//! that owns time, chance and every crash.
+//! The deterministic simulator: runs the production lead, step loop, blackboard, ledger and journal head under a
+//! scheduler that controls time, randomness and crashes.
 //!
-//! One number is one history. A failure prints the number; `SIM_SEED=<number> cargo test --test sim many_seeds` shows
-//! it again. `SIM_SEEDS` asks for so many histories instead of as many as fit the time, `SIM_FROM` for other ones.
-//! Machines are used as they are; what stands here is the world around them, and an oracle that knows the invariants.
-//! Whole fleets, whose nodes exchange what they have learned, have a scheduler of their own in `fleet`.
-//! Jobs that write, with their ledger, approvals and policy, are simulated in `effects`, and nodes that share a store in `cluster`.
+//! A seed determines a history. A failure prints its seed, and `SIM_SEED=<number> cargo test --test sim many_seeds`
+//! replays it. `SIM_SEEDS` overrides the number of histories, and `SIM_FROM` sets the first seed. The state machines
+//! are used unmodified; this program provides their environment and an oracle that checks the invariants. Fleets that
+//! replicate knowledge have their own scheduler in `fleet`. Jobs that write, with their ledger, approvals and policy,
+//! are simulated in `effects`, and nodes that share a store in `cluster`.
 
 mod agent;
 mod attempts;

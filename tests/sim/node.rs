@@ -1,4 +1,5 @@
-//! Nodes and the shells of their leads: claim the job, read it back, begin, and do as the machine says.
+//! Simulated nodes and the shells of their leads: they claim the job, replay its journal, start the lead and perform
+//! its actions.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

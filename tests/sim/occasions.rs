@@ -1,4 +1,5 @@
-//! What agents, plans and people can do beside working well: a run that has not met all of it proves nothing of it.
+//! Coverage counters for the unusual behaviour of agents, plans and people. A run proves nothing about a situation that
+//! it never reached.
 
 /// Something that can happen to a job, whatever breaks around it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

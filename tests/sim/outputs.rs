@@ -1,4 +1,5 @@
-//! What a plan depends on that the simulator's agents have made: lists, conditions, and people who call a part of it wrong.
+//! Simulates the inputs that steer a plan: lists and conditions in agents' outputs, and people who invalidate part of
+//! the work.
 
 use std::sync::Arc;
 

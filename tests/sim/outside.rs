@@ -1,4 +1,4 @@
-//! The world that tools act on. It honours idempotency keys, as the tools that write must.
+//! The external system that tools act on. It honours idempotency keys, as tools that write must.
 
 use std::collections::{BTreeMap, BTreeSet};
 

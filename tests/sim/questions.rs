@@ -1,8 +1,8 @@
-//! Questions that the job asks people: how these answer, and books of our own of what was asked and answered.
+//! Simulates the people who answer a job's questions, and independently tracks what was asked and answered.
 //!
-//! A person reads the durable journal and answers what stands there, also where it was answered before, and tells each lead
-//! the same answer until one has replied. So an answer may reach a lead that has it on record, or one that has asked anew
-//! meanwhile. It counts once, for the question that its person has seen.
+//! A person reads the durable journal and replies to the questions in it, even if they were already answered, and
+//! repeats the answer to each lead until one replies. An answer may therefore reach a lead that has already journaled
+//! it, or one that has since asked the question again. It must count once, for the question that the person saw.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What agents were shown and how that was credited, in books of our own.
+//! Independent tracking of the signals shown to agents and the credit that they received.
 
 use std::collections::{BTreeMap, BTreeSet};
 

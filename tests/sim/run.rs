@@ -1,4 +1,4 @@
-//! One simulated history: nodes, store, agents and the outside under one scheduler.
+//! One simulated history: the nodes, store, agents and external system under one scheduler.
 
 use std::collections::{BTreeMap, VecDeque};
 

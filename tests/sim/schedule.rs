@@ -1,7 +1,7 @@
-//! Virtual time: what happens next, and nothing happens at once.
+//! Virtual time: a queue that runs one event at a time.
 //!
-//! Messages of one channel keep their order, as one mailbox or one connection keeps it; across channels any order can
-//! come out. Ties are broken by the order in which things were scheduled, so that a seed means one history.
+//! Messages on one channel stay in order, as in a mailbox or a connection; across channels, any order is possible. Ties
+//! are broken by scheduling order, so that a seed determines the history.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Many histories: a fixed range of seeds on two threads, and what they amount to.
+//! Runs a fixed range of seeds on two threads, and aggregates the results.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

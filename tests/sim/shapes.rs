@@ -1,6 +1,7 @@
-//! Histories of jobs with widths, debates, subtasks, coordination and workers: the real lead among agents and nodes that crash.
+//! Simulates jobs with widths, debates, subtasks, coordination and workers: the real lead, with agents and nodes that
+//! crash.
 //!
-//! An answer depends only on its task, so each history is compared with the same one without faults.
+//! An answer depends only on its task, so each history is compared with a fault-free run of the same job.
 
 use std::collections::BTreeSet;
 

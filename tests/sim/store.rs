@@ -1,6 +1,6 @@
-//! A simulated store around the real journal head: appends are taken in, synced in groups, and acknowledged then.
+//! A simulated store around the real journal head: appends are queued, synced in groups, and then acknowledged.
 //!
-//! A crash loses what was not synced, or a part of it, or nothing: the outcome of a write that failed is unknown.
+//! A crash loses all, some or none of the unsynced data, so the outcome of a failed write is unknown.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
-//! What one seed is about: the job, its budget, and how hard which fault strikes.
+//! The scenario of one seed: the job, its budget and the intensity of each fault.
 //!
-//! Intensities are drawn per seed instead of being fixed, because a bug that needs calm in one place and a storm in
-//! another is never met under one average weather.
+//! Intensities are sampled per seed instead of being fixed, because uniform average rates never reach a bug that needs
+//! few faults of one kind and many of another.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! The actor of the knowledge: what it acknowledges is kept, and counts once, whatever dies in between.
+//! Tests of the knowledge actor: acknowledged writes are durable and count once, even across crashes.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

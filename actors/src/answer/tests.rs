@@ -1,4 +1,4 @@
-//! What models write around their answers, and what is told of answers that are none.
+//! Tests of parsing answers out of model output, and of the errors for invalid answers.
 
 use anthill_bundle::{Contract, schema_of};
 use anthill_contracts::job::prompts::PromptVersion;

@@ -1,4 +1,4 @@
-//! The way to a blackboard leads on when the blackboard is gone.
+//! Tests that a blackboard's handle keeps working across restarts of the blackboard.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! What can be claimed.
+//! Tests of the validation of claim names.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Tools that hang, panic or queue up harm their own call only, and pure ones are called once for all who ask the same.
+//! Tests of the executor: a tool that hangs, panics or queues up affects only its own call, and identical calls of a
+//! pure tool run once.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

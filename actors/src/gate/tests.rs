@@ -1,4 +1,4 @@
-//! The gate as a whole: that of a command which carries out one job, and that of a daemon.
+//! Tests of the whole gate, both as a single-job command and as a daemon configures it.
 
 use anthill_contracts::job::budget::Amount;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! What changes a memo key, and what does not.
+//! Tests of the inputs that a memo key depends on.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What comes of proposals, and which laws every merge keeps.
+//! Tests of merging proposals, and of the properties that every merge satisfies.
 
 use anthill_contracts::id::{ArtifactId, JobId, StepId, TaskId, ToolCallId};
 use anthill_contracts::job::artifact::{Change, Trust};

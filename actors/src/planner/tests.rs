@@ -1,4 +1,4 @@
-//! Plans: the templates, every reason of refusal, and that what is accepted can be carried out.
+//! Tests of plan templates, of every reason for rejecting a plan, and that accepted plans can run.
 
 use std::collections::BTreeSet;
 

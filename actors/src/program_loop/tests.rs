@@ -1,4 +1,5 @@
-//! A request is answered once, in whatever order it is repeated, and a program that departs from its record repeats no write.
+//! Tests of program replay: each request runs once, in whatever order it is repeated, and a program that diverges from
+//! its journal repeats no write.
 
 use anthill_contracts::id::JobId;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Prompts: their exact words (golden files), their cap, their fences, and that they never change by themselves.
+//! Tests of prompts: their exact text (golden files), token cap, fences and determinism.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! What becomes of a model's opinion.
+//! Tests of converting a model's opinion into violations.
 
 use super::*;
 

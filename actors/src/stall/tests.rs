@@ -1,4 +1,4 @@
-//! What is a circle, and what only looks like one.
+//! Tests of stall detection, including progress that only resembles a loop.
 
 use serde_json::{Value, json};
 

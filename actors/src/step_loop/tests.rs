@@ -1,4 +1,4 @@
-//! The loop takes each step once, in order, and only after it was allowed.
+//! Tests that the loop runs each step once, in order, and only after it is granted.
 
 use anthill_contracts::id::{JobId, ModelName};
 use anthill_contracts::job::budget::Amount;

@@ -1,4 +1,4 @@
-//! How long work may be.
+//! Tests of the size limits on a worker's output.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A colony for tests of routes: one job as a test has it, without a store or a node behind it.
+//! Mock services for route tests: one configurable job, without a store or a node.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

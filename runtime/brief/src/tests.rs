@@ -1,6 +1,6 @@
-//! The bundle is read as a stranger's is, and its contracts are those of the types.
+//! Tests that the built-in bundle loads like any other, and that its contracts match the Rust types.
 //!
-//! `UPDATE_GOLDEN=1` writes the contracts anew.
+//! `UPDATE_GOLDEN=1` regenerates the contracts.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Folders become documents with true places, whatever lies in them.
+//! Listing and reading folders as documents with correct offsets, whatever files they contain.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Fleets for tests: nodes with certificates of one authority, in folders that go with the test's thread.
+//! Test fleets: nodes with certificates from one authority, in folders that are removed when the test's thread exits.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

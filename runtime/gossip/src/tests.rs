@@ -1,4 +1,4 @@
-//! Machines talk to each other, one message after the other. Whole networks of them run in the lab.
+//! Tests of gossip state machines that exchange one message at a time. Whole networks are simulated in the lab.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{

@@ -1,4 +1,4 @@
-//! Programs that behave, and programs that do not: each ends, and takes nothing with it.
+//! Well-behaved and misbehaving programs all terminate without harming the runtime.
 
 use std::os::unix::process::CommandExt as _;
 use std::time::Duration;

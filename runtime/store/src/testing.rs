@@ -1,4 +1,4 @@
-//! What the tests of sudden death stand on: this test binary runs once more, as a process that writes until it is killed.
+//! Support for crash tests: reruns this test binary as a child process that writes until it is killed.
 
 use std::fmt::Display;
 use std::io::{BufRead as _, BufReader, Write as _};

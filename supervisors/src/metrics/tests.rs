@@ -1,4 +1,4 @@
-//! What no running daemon meets within a test is counted all the same, each under its own name.
+//! Metrics for rare events that no test of a running daemon triggers.
 
 use anthill_kit::recorded::Recorded;
 

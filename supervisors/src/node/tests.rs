@@ -1,4 +1,4 @@
-//! A whole node over a real store, while a part of it that is linked below a lead dies again and again.
+//! Tests of a whole node on a real store, including repeated crashes of an actor below a lead.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Outages stop the clock of wall budgets.
+//! Outages do not count toward wall-time budgets.
 
 use anthill_contracts::ports::clock::Timestamp;
 use tokio::time::{Instant, sleep};

@@ -1,4 +1,4 @@
-//! How many jobs of one tenant run at once, and how many tenants a node has.
+//! Limits on the concurrent jobs of a tenant and on the tenants of a node.
 
 use anthill_otp::strategy::Machine;
 

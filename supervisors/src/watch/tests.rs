@@ -1,4 +1,4 @@
-//! What waits for a slow watcher, and what wakes one.
+//! Buffering for slow watchers, and the events that wake a watcher.
 
 use std::pin::pin;
 use std::sync::atomic::AtomicUsize;

@@ -1,8 +1,10 @@
-//! The network between the daemons of a test: a proxy before each of them, which can hold back what one node says to another.
+//! The network between the daemons of a test: a proxy in front of each daemon can delay the traffic from one node to
+//! another.
 //!
-//! A proxy sees only encrypted bytes, so it asks the system which process has connected. What is held back comes when the way is
-//! open again, if the connection still stands, as with packets that are sent anew; a lost message breaks its connection, because
-//! TCP loses nothing else. Rejected: network namespaces, which take root.
+//! A proxy sees only encrypted bytes, so it queries the operating system for the process that connected. Delayed data
+//! is delivered when the link is restored, if the connection is still open, like retransmitted packets. A lost message
+//! breaks its connection, because TCP cannot lose data in any other way. Network namespaces are not used, because they
+//! require root.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,6 +1,6 @@
-//! What those on call are told of a fleet and its faults: a Prometheus with the shipped rules looks at all daemons meanwhile.
+//! Alerting on a fleet's faults: a Prometheus server with the shipped rules scrapes all daemons during the test.
 //!
-//! Its alerts are judged when everything is over, by what it has [seen](stretched) of each fault and before the next one.
+//! The alerts are checked at the end, from the [samples](stretched) taken during each fault and before the next one.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Cases on effect ledgers: their rows, the filters over them, and changes after the end of a job.
+//! Conformance cases for effect ledgers: rows, filters, and changes after a job has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::{Lead, Subject, samples};
 
-/// A row follows its ledger entry. Its time changes with its state or its approval id, and with nothing else.
+/// A row tracks its ledger entry. Its timestamp changes only with its state or approval ID.
 pub async fn a_call_is_read_as_it_changes(subject: Subject) {
     let (store, job_id) = (&subject.store, JobId::new(70, 1));
     let mut lead = start(store, job_id, "web").await;
@@ -92,7 +92,7 @@ pub async fn calls_are_filtered_and_paged(subject: Subject) {
     check_ledgers(&*subject.reopen().store).await;
 }
 
-/// An ended job's effect is resolved without a lead and then compensated. Its rows and bodies are removed with it.
+/// An ended job's effect is resolved without a lead and then compensated. Its rows and blobs are removed with the job.
 pub async fn the_ledger_changes_after_the_end_of_its_job(subject: Subject) {
     let (store, job_id) = (&subject.store, JobId::new(72, 1));
     let job = async || store.job(job_id).await.expect("a read").expect("it is known");

@@ -1,4 +1,4 @@
-//! Cases on writing: leases, fences, order, durability, bodies.
+//! Conformance cases for writes: leases, fencing, ordering, durability and blobs.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{Lead, Subject, samples, tick};
 use anthill_store::encode_events;
 use anthill_store::journal::{FrameHeader, GENESIS, chain};
 
-/// Epochs rise with every lease, over restarts too, and each job has its own.
+/// Each job has its own epoch, which increases with every lease, also across restarts.
 pub async fn epochs_rise_for_ever(subject: Subject) {
     let first = JobId::new(1, 1);
     let second = JobId::new(1, 2);
@@ -31,7 +31,8 @@ pub async fn epochs_rise_for_ever(subject: Subject) {
     assert_eq!(Lead::take(&subject.store, second).await.epoch, 1);
 }
 
-/// A closed store takes nothing in, says so, and can be closed again; what it had acknowledged is there when it is opened.
+/// A closed store rejects writes with an error, and can be closed again. Acknowledged writes are present after
+/// reopening.
 pub async fn nothing_is_taken_in_after_the_end(subject: Subject) {
     let job_id = JobId::new(12, 1);
     let mut lead = Lead::take(&subject.store, job_id).await;
@@ -45,7 +46,7 @@ pub async fn nothing_is_taken_in_after_the_end(subject: Subject) {
     assert_eq!(numbers(&frames(&subject.store, job_id).await), [1]);
 }
 
-/// A lower epoch is refused for ever, and so is one that was never granted.
+/// An older epoch is rejected permanently, as is one that was never granted.
 pub async fn only_the_owner_appends(subject: Subject) {
     let job_id = JobId::new(2, 1);
     let mut old = Lead::take(&subject.store, job_id).await;
@@ -101,7 +102,7 @@ pub async fn only_the_owner_appends(subject: Subject) {
     assert_eq!(numbers(&frames(&subject.store, job_id).await), [1, 2]);
 }
 
-/// Numbers have no gap and none is used twice.
+/// Sequence numbers have no gaps or duplicates.
 pub async fn frames_follow_each_other(subject: Subject) {
     let job_id = JobId::new(3, 1);
     let mut lead = Lead::take(&subject.store, job_id).await;
@@ -117,7 +118,7 @@ pub async fn frames_follow_each_other(subject: Subject) {
     assert_eq!(frames[1].events, tick(2), "no content was replaced");
 }
 
-/// A frame holds at least one event.
+/// A frame must contain at least one event.
 pub async fn what_cannot_be_stored_is_refused(subject: Subject) {
     let mut lead = Lead::take(&subject.store, JobId::new(4, 1)).await;
     let refusal = lead.try_append(1, 1, Vec::new(), Vec::new()).await;
@@ -125,7 +126,7 @@ pub async fn what_cannot_be_stored_is_refused(subject: Subject) {
     lead.append(tick(1), Vec::new()).await;
 }
 
-/// Frames come back as they were written, in pages, over restarts.
+/// Frames are read back as written, in pages, also after a restart.
 pub async fn frames_come_back_in_order(subject: Subject) {
     let job_id = samples::job_id();
     let mut lead = Lead::take(&subject.store, job_id).await;
@@ -175,7 +176,7 @@ pub async fn frames_are_chained(subject: Subject) {
     assert_ne!(prev, GENESIS);
 }
 
-/// Bodies of every size come back, and one body is one body however often it is written.
+/// Blobs of every size round-trip, and identical content is stored once.
 pub async fn bodies_come_back_by_content(subject: Subject) {
     let mut lead = Lead::take(&subject.store, JobId::new(6, 1)).await;
     let mut blobs = Vec::new();
@@ -239,7 +240,7 @@ pub async fn the_newest_snapshot_is_kept(subject: Subject) {
     assert_eq!(subject.store.snapshot(job_id).await, Ok(Some(at(2, b"two"))));
 }
 
-/// Many leads append at once; everything that was acknowledged is there after a restart.
+/// Many leads append concurrently, and every acknowledged frame survives a restart.
 pub async fn appends_of_many_jobs_last(subject: Subject) {
     const JOBS: u128 = 20;
     const FRAMES: u32 = 15;
@@ -265,7 +266,7 @@ pub async fn appends_of_many_jobs_last(subject: Subject) {
     }
 }
 
-/// Appends that are refused ride in one group with appends that are not.
+/// A rejected append does not affect the other appends in its group commit.
 pub async fn a_refusal_harms_no_other_append(subject: Subject) {
     let mut good = Lead::take(&subject.store, JobId::new(9, 1)).await;
     let bad = Lead::take(&subject.store, JobId::new(9, 2)).await;
@@ -282,7 +283,7 @@ pub async fn a_refusal_harms_no_other_append(subject: Subject) {
     assert!(frames(&subject.store, bad.job_id).await.is_empty());
 }
 
-/// A frame may be handed in while those before it are on their way; behind one that is refused none is written.
+/// A frame may be submitted while earlier ones are in flight. No frame after a rejected one is written.
 pub async fn frames_are_handed_in_ahead(subject: Subject) {
     let lead = Lead::take(&subject.store, JobId::new(10, 1)).await;
     let hand_in = |seqs: std::ops::RangeInclusive<u64>| {
@@ -307,7 +308,7 @@ pub async fn frames_are_handed_in_ahead(subject: Subject) {
     );
 }
 
-/// The whole journal of a job.
+/// Reads a job's whole journal.
 pub(super) async fn frames(store: &Arc<dyn Store>, job_id: JobId) -> Vec<Frame> {
     store
         .frames(job_id, 1, usize::MAX)
@@ -319,7 +320,7 @@ fn numbers(frames: &[Frame]) -> Vec<u64> {
     frames.iter().map(|frame| frame.seq).collect()
 }
 
-/// Bytes that do not compress, always the same.
+/// Returns deterministic, incompressible bytes.
 fn noise(bytes: usize) -> Vec<u8> {
     let mut out = vec![0; bytes];
     blake3::Hasher::new()

@@ -1,4 +1,4 @@
-//! What every store of a daemon's small facts must do, as a suite that it runs on itself.
+//! The conformance suite for control stores.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use anthill_contracts::ports::store::{StoreError, TrailReport};
 
 use ControlSpace::{Keys, Submissions};
 
-/// Writers that count at the same time, and how far each of them does.
+/// The number of concurrent writers, and of increments by each.
 const WRITERS: u64 = 4;
 const COUNTS: u64 = 12;
 
-/// A way into the facts. Each call opens them once more, beside those that are open, as another process would.
+/// Opens another handle on the same store, as a second process would.
 pub type Open = Box<dyn Fn() -> Arc<dyn AuditedControl> + Send>;
 
-/// Runs every case, each on a store without facts.
+/// Runs every case, each on an empty store.
 pub async fn run(make: impl Fn() -> Open) {
     a_row_is_replaced_by_a_writer_that_has_read_it(make()).await;
     of_writers_at_the_same_time_one_wins(make()).await;
@@ -133,7 +133,7 @@ async fn swap(store: &Arc<dyn AuditedControl>, row: ControlRow) -> bool {
     store.swap(Keys, row).await.expect("a write")
 }
 
-/// A row is written where its version is still the one that the writer has read, and its version rises with each write.
+/// A write succeeds only if the row still has the version that the writer read, and increments that version.
 pub async fn a_row_is_replaced_by_a_writer_that_has_read_it(open: Open) {
     let store = open();
     assert_eq!(get(&store, "a").await, None);
@@ -158,7 +158,7 @@ pub async fn a_row_is_replaced_by_a_writer_that_has_read_it(open: Open) {
     assert_eq!(get(&store, "a").await, None);
 }
 
-/// A count that several writers raise, each by what it has read, misses none of them.
+/// Concurrent compare-and-swap increments of one counter lose no update.
 pub async fn of_writers_at_the_same_time_one_wins(open: Open) {
     let writers = (0..WRITERS).map(|_| {
         let store = open();
@@ -182,7 +182,7 @@ pub async fn of_writers_at_the_same_time_one_wins(open: Open) {
     assert_eq!(get(&open(), "count").await, Some(expected));
 }
 
-/// Names are unique within a space, and are listed in their order, some at a time.
+/// Names are unique within a space, and are listed in order, in pages.
 pub async fn rows_are_listed_by_their_names(open: Open) {
     let store = open();
     for name in ["b", "ä", "a/2", "a", "B", "B\0"] {
@@ -207,7 +207,7 @@ pub async fn rows_are_listed_by_their_names(open: Open) {
     assert_eq!(elsewhere, Ok(vec![row("a", 1, b"elsewhere")]));
 }
 
-/// Facts are small: what is not belongs elsewhere.
+/// Oversized names and values are rejected.
 pub async fn what_is_too_long_is_refused(open: Open) {
     let store = open();
     let name_max = ControlRow::NAME_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! The rules of every [`FileStore`].
+//! The conformance suite for [`FileStore`].
 
 use std::fs::{self, File};
 use std::io::Seek as _;
@@ -13,13 +13,13 @@ use anthill_contracts::ports::store::StoreError;
 
 /// An empty store under test.
 pub struct Subject {
-    /// Two handles on it. Those of a shared store belong to different nodes.
+    /// Two handles on the store. For a shared store, they belong to different nodes.
     pub stores: [Arc<dyn FileStore>; 2],
-    /// Sets the last use of an item to the start of 1970.
+    /// Sets an item's last-use time to the Unix epoch.
     pub age: Box<dyn Fn(&FileKey) + Send + Sync>,
 }
 
-/// Runs every case. Each uses tenants of its own.
+/// Runs every case, each with its own tenants.
 pub async fn run(subject: &Subject) {
     items_are_fetched_by_their_tenant_only(subject).await;
     a_rejected_archive_stores_nothing(subject).await;

@@ -1,4 +1,4 @@
-//! What every store of knowledge must do, as a suite that it runs on itself.
+//! The conformance suite for knowledge stores.
 
 use std::sync::Arc;
 
@@ -6,14 +6,12 @@ use anthill_contracts::id::{JobId, ReceiptId, TaskId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{FactRow, KnowledgeBatch, KnowledgeStore, ReceiptRow};
 
-/// Closes a store (it is handed the last handle) and opens what it left.
+/// Closes a store, given its last handle, and opens its data again.
 pub type Reopen = Box<dyn Fn(Arc<dyn KnowledgeStore>) -> Arc<dyn KnowledgeStore> + Send>;
 
 /// A store under test.
 pub struct Subject {
-    /// The store.
     pub store: Arc<dyn KnowledgeStore>,
-    /// How to close and open it.
     pub reopen: Reopen,
 }
 
@@ -32,7 +30,7 @@ fn fact(key: u64, value: Option<&[u8]>) -> FactRow {
     }
 }
 
-/// The receipt of this number, issued this many milliseconds after the first one.
+/// Returns receipt `number`, issued `number` milliseconds after the first one.
 fn receipt(number: u32) -> ReceiptRow {
     let task = TaskId::derive(JobId::from_bytes([1; 16]), "read", Some(number));
     ReceiptRow {
@@ -47,7 +45,7 @@ async fn commit(store: &Arc<dyn KnowledgeStore>, batch: KnowledgeBatch) {
     store.commit(batch).await.expect("it is durable");
 }
 
-/// Facts replace each other by key, come back in order of keys, and are gone once they were removed.
+/// Facts are replaced by key, are listed in key order, and can be removed.
 pub async fn the_last_value_of_a_key_counts(subject: Subject) {
     let Subject { store, reopen } = subject;
     let facts = vec![
@@ -79,7 +77,7 @@ pub async fn the_last_value_of_a_key_counts(subject: Subject) {
     assert_eq!(store.close(), Ok(()), "once more");
 }
 
-/// What a receipt says never changes, and neither does how its run ended.
+/// A receipt and its conclusion are immutable once written.
 pub async fn a_receipt_is_issued_once_and_ends_once(subject: Subject) {
     let Subject { store, reopen } = subject;
     let id = receipt(1).receipt_id;
@@ -102,7 +100,7 @@ pub async fn a_receipt_is_issued_once_and_ends_once(subject: Subject) {
     assert_eq!(store.receipt(receipt(2).receipt_id).await.expect("a read"), None);
 }
 
-/// Receipts are listed from a time on, those without an end the newest first, and forgotten by their age or by their ids.
+/// Receipts are listed from a given time, and open ones newest first. They are deleted by age or by ID.
 pub async fn receipts_are_found_by_their_time(subject: Subject) {
     let Subject { store, reopen } = subject;
     let batch = KnowledgeBatch {
@@ -146,7 +144,7 @@ pub async fn receipts_are_found_by_their_time(subject: Subject) {
     assert_eq!(ids(since.expect("a read")), of(&[3]));
 }
 
-/// Batches that are under way together become durable in the order in which they were given, whichever caller waits first.
+/// Concurrent batches become durable in submission order, regardless of which caller awaits first.
 pub async fn batches_last_in_the_order_of_calls(subject: Subject) {
     let Subject { store, reopen } = subject;
     let commits: Vec<_> = (0..200_u64)

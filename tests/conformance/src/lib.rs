@@ -22,19 +22,17 @@ pub mod reading;
 pub mod removal;
 pub mod samples;
 
-/// Closes a store (it is handed the last handle) and opens what it left.
+/// Closes a store, given its last handle, and opens its data again.
 pub type Reopen = Box<dyn Fn(Arc<dyn Store>) -> Arc<dyn Store> + Send>;
 
 /// A store under test.
 pub struct Subject {
-    /// The store.
     pub store: Arc<dyn Store>,
-    /// How to close and open it.
     pub reopen: Reopen,
 }
 
 impl Subject {
-    /// Closes and opens the store.
+    /// Closes and reopens the store.
     #[must_use]
     pub fn reopen(self) -> Self {
         let store = (self.reopen)(self.store);
@@ -90,14 +88,13 @@ pub async fn read_models(make: &impl Fn() -> Subject) {
     removal::each_job_has_its_size_until_it_is_removed(make()).await;
 }
 
-/// A job's single writer, as a lead is one.
+/// A job's single writer, standing in for its lead.
 pub struct Lead {
     store: Arc<dyn Store>,
-    /// The job.
     pub job_id: JobId,
-    /// The fence.
+    /// The epoch of this writer's lease.
     pub epoch: u64,
-    /// Number of the last frame.
+    /// The sequence number of the last frame.
     pub seq: u64,
 }
 
@@ -124,7 +121,7 @@ impl Lead {
         self.seq += 1;
     }
 
-    /// Tries to append a frame under any epoch and number.
+    /// Tries to append a frame with the given epoch and sequence number.
     pub async fn try_append(
         &self,
         epoch: u64,
@@ -135,7 +132,7 @@ impl Lead {
         self.store.append(self.frame(epoch, seq, events, blobs)).await
     }
 
-    /// A frame under any epoch and number.
+    /// Builds a frame with the given epoch and sequence number.
     pub fn frame(&self, epoch: u64, seq: u64, events: Vec<JobEvent>, blobs: Vec<Blob>) -> Append {
         Append {
             job_id: self.job_id,
@@ -148,7 +145,7 @@ impl Lead {
     }
 }
 
-/// An event that needs nothing else.
+/// Returns one event that depends on no other.
 fn tick(number: u32) -> Vec<JobEvent> {
     vec![JobEvent::PlanRefused {
         proposal: number,

@@ -1,4 +1,5 @@
-//! The cases of a [`Coordinator`]. They run in turn on one store, and each leaves it without nodes and jobs.
+//! The conformance suite for [`Coordinator`]. The cases run sequentially on one store, and each leaves it without nodes
+//! and jobs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

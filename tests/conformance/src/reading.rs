@@ -1,4 +1,4 @@
-//! Cases on reading: what people see of a job, and the audit.
+//! Conformance cases for read models and audits.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use anthill_contracts::ports::store::{
 
 use super::{Lead, Subject, samples, tick};
 
-/// Asking for what is not there is no error.
+/// Queries for unknown items return empty results, not errors.
 pub async fn unknown_things_are_empty(subject: Subject) {
     let store = &subject.store;
     let job_id = JobId::new(20, 1);
@@ -34,7 +34,7 @@ pub async fn unknown_things_are_empty(subject: Subject) {
     );
 }
 
-/// Rows of a job that ran to its end, before and after a restart.
+/// The rows of a finished job are correct before and after a restart.
 pub async fn a_job_is_read_as_it_was_written(subject: Subject) {
     let job_id = samples::job_id();
     let mut lead = Lead::take(&subject.store, job_id).await;
@@ -304,7 +304,7 @@ pub async fn a_paused_job_runs_again(subject: Subject) {
     );
 }
 
-/// The list is filtered by tenant and state, and paged by the last id seen.
+/// The job list is filtered by tenant and status, and paged by the last ID seen.
 pub async fn jobs_are_listed_newest_first(subject: Subject) {
     for number in 0_u64..6 {
         let tenant = if number % 2 == 0 { "even" } else { "odd" };
@@ -374,7 +374,7 @@ pub async fn jobs_are_listed_newest_first(subject: Subject) {
     assert_eq!(open, OpenJobs::from(expected));
 }
 
-/// The end of a run that comes to work which is held back.
+/// Returns the event that pauses a job because of a hold.
 fn held() -> JobEvent {
     JobEvent::JobPaused {
         reason: ReasonCode::Held,
@@ -387,7 +387,7 @@ fn held() -> JobEvent {
     }
 }
 
-/// Finished work is found by key, by its own tenant only, the newest first, at what it once cost.
+/// Finished work is found by key, only by its own tenant. The newest match is returned, with its original cost.
 pub async fn memos_are_found_by_their_tenant(subject: Subject) {
     let key = Digest::of(b"a reader of this content");
     let mine: TenantId = "mine".parse().expect("a tenant");
@@ -487,7 +487,7 @@ async fn finish_with_memo(
     }
 }
 
-/// Right after an append was acknowledged, every read shows it.
+/// Every read reflects an append as soon as it is acknowledged.
 pub async fn reads_see_what_was_acknowledged(subject: Subject) {
     let job_id = JobId::new(50, 1);
     let mut lead = Lead::take(&subject.store, job_id).await;
@@ -516,7 +516,7 @@ pub async fn reads_see_what_was_acknowledged(subject: Subject) {
     }
 }
 
-/// What jobs have spent is known by tenant, from the start of any hour on.
+/// Spending is summed per tenant, from the start of any hour.
 pub async fn spending_is_summed_by_tenant_and_hour(subject: Subject) {
     const HOUR_MS: u64 = 3_600_000;
     for (number, tenant, hours) in [
@@ -564,7 +564,7 @@ pub async fn spending_is_summed_by_tenant_and_hour(subject: Subject) {
     check(&subject.store).await;
 }
 
-/// An audit of sound journals finds nothing and counts everything.
+/// An audit of intact journals reports no problems and counts everything that it read.
 pub async fn an_audit_counts_what_it_walked(subject: Subject) {
     let mut lead = Lead::take(&subject.store, samples::job_id()).await;
     write_whole_job(&mut lead).await;
@@ -581,7 +581,7 @@ pub async fn an_audit_counts_what_it_walked(subject: Subject) {
     assert_eq!((report.jobs, report.frames), (1, 1));
 }
 
-/// A body that an event names and that was never written is a flaw of that frame.
+/// An audit reports a frame that refers to a blob that was never written.
 pub async fn an_audit_names_a_missing_body(subject: Subject) {
     let job_id = JobId::new(52, 1);
     let mut lead = Lead::take(&subject.store, job_id).await;

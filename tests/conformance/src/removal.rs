@@ -1,4 +1,4 @@
-//! Cases on removal: a job goes with all that is its own, and with nothing that another one names.
+//! Conformance cases for removal: a job's own data is deleted, but nothing that another job refers to.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use anthill_contracts::ports::store::{Freed, JobFilter, StoreError};
 
 use super::{Lead, Subject, samples};
 
-/// A removed job is there for no reader any more, also after a restart. Its bodies go, but for those that another job
-/// names, and as many as was told before.
+/// A removed job is invisible to all reads, also after a restart. Its blobs are deleted unless another job refers to
+/// them, and their number matches the prior estimate.
 pub async fn a_removed_job_takes_along_what_is_its_own(subject: Subject) {
     let gone = JobId::new(60, 1);
     let stays = JobId::new(60, 2);
@@ -43,7 +43,8 @@ pub async fn a_removed_job_takes_along_what_is_its_own(subject: Subject) {
     assert_eq!(store.sweep().await, Ok(Freed::default()), "nothing is left");
 }
 
-/// What each job of a tenant takes is known, also after a restart. A body counts for every job that brings it.
+/// The storage size of each of a tenant's jobs is reported, also after a restart. A shared blob counts toward every job
+/// that wrote it.
 pub async fn each_job_has_its_size_until_it_is_removed(subject: Subject) {
     let [large, other, small] = [1, 2, 3].map(|number| JobId::new(61, number));
     let parts = (0..1_000_u32).flat_map(|part| *Digest::of(&part.to_le_bytes()).as_bytes());
@@ -96,12 +97,12 @@ async fn check_gone(subject: &Subject, gone: JobId, stays: JobId) {
     assert_eq!(store.verify(None).await.expect("an audit").flaws, []);
 }
 
-/// Under which key the work of a job is found.
+/// Returns the memo key of a job's work.
 fn memo_of(job_id: JobId) -> Digest {
     Digest::of(job_id.as_bytes())
 }
 
-/// Writes down a job that has ended with these bodies, and answers its last frame.
+/// Writes a finished job with these blobs as outputs, and returns its last sequence number.
 async fn finish(subject: &Subject, job_id: JobId, bodies: &[&Blob]) -> u64 {
     let mut lead = Lead::take(&subject.store, job_id).await;
     let submitted = JobEvent::JobSubmitted {

@@ -1,4 +1,4 @@
-//! One event of each kind, with fixed ids: the matter of the suite and of the golden frames.
+//! Sample events of every kind, with fixed IDs, for the conformance suite and the golden frames.
 
 use std::sync::Arc;
 
@@ -36,22 +36,20 @@ use anthill_contracts::ports::model::Counted;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_contracts::ports::tool::EffectClass;
 
-/// The job of the samples.
+/// Returns the ID of the sample job.
 pub fn job_id() -> JobId {
     JobId::new(1_700_000_000_000, 1)
 }
 
-/// A node id.
 pub fn node_id() -> NodeId {
     NodeId::new(1_700_000_000_000, 2)
 }
 
-/// A body.
 pub fn body(text: &str) -> Blob {
     Blob::new(text.as_bytes())
 }
 
-/// A spec with every part filled in.
+/// Returns a spec with every field set.
 pub fn spec(tenant: &str) -> JobSpec {
     JobSpec {
         name: "brief".to_owned(),
@@ -91,7 +89,7 @@ pub fn spec(tenant: &str) -> JobSpec {
     }
 }
 
-/// What older versions wrote down of a result's length.
+/// Returns the limits on a result's length, as older versions journaled them.
 fn limits() -> serde_json::Map<String, serde_json::Value> {
     let limits = [
         ("sections_max", 8),
@@ -105,7 +103,7 @@ fn limits() -> serde_json::Map<String, serde_json::Value> {
         .collect()
 }
 
-/// Documents, a map over them, a reduce and a check.
+/// Returns a plan with documents, a map over them, a reduce and a check.
 pub fn plan() -> Plan {
     let node = |id: &str, kind, role: Option<&str>, deps: &[&str]| PlanNode {
         role: role.map(str::to_owned),
@@ -128,7 +126,7 @@ pub fn plan() -> Plan {
     Plan::from_iter(nodes)
 }
 
-/// Another route to the brief, over a list that a node makes.
+/// Returns a patch that adds another route to the brief, through a list that a node produces.
 fn patch() -> PlanPatch {
     let condition = Condition {
         of: "brief".to_owned(),
@@ -151,7 +149,7 @@ fn patch() -> PlanPatch {
     }
 }
 
-/// Items of the map.
+/// Returns the items of the plan's map node.
 pub fn items() -> Vec<Arc<Item>> {
     let item = |path: &str| Item {
         document: Some(DocumentSlice {
@@ -165,12 +163,12 @@ pub fn items() -> Vec<Arc<Item>> {
     vec![Arc::new(item("a.md")), Arc::new(item("b.md"))]
 }
 
-/// The task that reads one item.
+/// Returns the ID of the task that reads item `index`.
 pub fn reader(index: u32) -> TaskId {
     TaskId::derive(job_id(), "read", Some(index))
 }
 
-/// What a step of the samples costs.
+/// Returns the cost of a sample step.
 pub fn cost() -> Amount {
     Amount {
         tokens_in: 900,
@@ -181,7 +179,6 @@ pub fn cost() -> Amount {
     }
 }
 
-/// A recorded step.
 pub fn step(task_id: TaskId, seq: u32, kind: StepKind) -> StepRecord {
     StepRecord {
         step_id: StepId::derive(task_id, seq),
@@ -196,7 +193,7 @@ pub fn step(task_id: TaskId, seq: u32, kind: StepKind) -> StepRecord {
     }
 }
 
-/// The step that asks a model.
+/// Returns a step that calls a model.
 pub fn model_step(task_id: TaskId, seq: u32) -> StepRecord {
     step(
         task_id,
@@ -209,12 +206,12 @@ pub fn model_step(task_id: TaskId, seq: u32) -> StepRecord {
     )
 }
 
-/// A job that looks for earlier work and has done none.
+/// Returns the ID of a job that looks up memos and has none of its own.
 pub fn asker() -> JobId {
     JobId::new(99, 1)
 }
 
-/// A version of a reader's artifact.
+/// Returns a version of a reader's artifact.
 pub fn version(task_id: TaskId, number: u32) -> Arc<ArtifactVersion> {
     let step_id = StepId::derive(task_id, number);
     Arc::new(ArtifactVersion {
@@ -233,7 +230,7 @@ pub fn version(task_id: TaskId, number: u32) -> Arc<ArtifactVersion> {
     })
 }
 
-/// A review of a version; without violations it accepts.
+/// Returns a review of a version, which accepts it if there are no violations.
 pub fn review(task_id: TaskId, number: u32, violations: Vec<Violation>) -> Review {
     Review {
         artifact_id: ArtifactId::derive(task_id, "findings"),
@@ -245,7 +242,7 @@ pub fn review(task_id: TaskId, number: u32, violations: Vec<Violation>) -> Revie
     }
 }
 
-/// One event of each kind.
+/// Returns one event of each kind.
 pub fn events() -> Vec<JobEvent> {
     let mut events = job_events();
     events.extend(task_events(reader(0)));
@@ -313,7 +310,7 @@ pub fn events() -> Vec<JobEvent> {
     events
 }
 
-/// A change to a shared artifact, a child job, and a call of that child.
+/// Returns the events of a change to a shared artifact, a child job, and a call by that child.
 fn team_events(task_id: TaskId) -> [JobEvent; 4] {
     let version = Arc::new(WorkspaceState::default().next_version(task_id, "log", &body("entry")));
     let splice = Box::new(Splice::between("", "entry"));
@@ -345,7 +342,7 @@ fn team_events(task_id: TaskId) -> [JobEvent; 4] {
     ]
 }
 
-/// A choice, a selection, and a call that waits.
+/// Returns the events of a choice, a selection and a waiting call.
 fn shape_events(task_id: TaskId) -> [JobEvent; 4] {
     let option = WeighedOption {
         name: "single".to_owned(),
@@ -468,7 +465,7 @@ fn ledger_events(task_id: TaskId) -> Vec<JobEvent> {
     ]
 }
 
-/// What a reader was shown: a text, and an action that was withheld to measure it.
+/// Returns a receipt with a text that was shown and an action that was withheld for measurement.
 pub fn receipt(task_id: TaskId) -> Receipt {
     let exposure = |kept, body| Exposure {
         signal: SignalId::of_parts(&[b"sample"]),
@@ -605,7 +602,7 @@ fn job_events() -> Vec<JobEvent> {
     ]
 }
 
-/// A task from its beginning to its good end.
+/// Returns the events of a task from its start to its success.
 fn task_events(task_id: TaskId) -> Vec<JobEvent> {
     let step_id = StepId::derive(task_id, 0);
     let tool = StepKind::Tool {
@@ -652,7 +649,7 @@ fn task_events(task_id: TaskId) -> Vec<JobEvent> {
     ]
 }
 
-/// What else may become of a task, and changes of what there is to do.
+/// Returns the events of a task's retry, failure, cancellation and reopening, and of changes to the plan and inputs.
 fn change_events(task_id: TaskId) -> Vec<JobEvent> {
     vec![
         JobEvent::TaskRetried {
@@ -694,7 +691,7 @@ fn change_events(task_id: TaskId) -> Vec<JobEvent> {
     ]
 }
 
-/// A person is asked, and answers.
+/// Returns the events of a question to a person and its answer.
 fn question_events(task_id: TaskId) -> Vec<JobEvent> {
     vec![
         JobEvent::QuestionAsked {
@@ -710,7 +707,7 @@ fn question_events(task_id: TaskId) -> Vec<JobEvent> {
     ]
 }
 
-/// A larger model takes a task over.
+/// Returns the event of a task's escalation to a larger model.
 fn escalated(task_id: TaskId) -> JobEvent {
     let escalation = Escalation {
         from: "local/small".parse().expect("the name of a model"),

@@ -1,5 +1,5 @@
-//! A thousand secrets on every way that a secret can take. Each is found where it is taken from, and nowhere else: not in the
-//! data directory, in results, evals and exports, on the terminal, in logs, or in what a model is asked.
+//! Sends a thousand canary secrets along every path that a secret can take. None may appear outside its source: in the
+//! data directory, results, evals, exports, terminal output, logs or model requests.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Agents that come upon the same work claim it, and one of them does it.
+//! Several agents claim the same work, and only one of them does it.
 
 use std::collections::BTreeSet;
 

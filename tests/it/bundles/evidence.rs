@@ -1,4 +1,4 @@
-//! Who says how good the work of a role is, and which models do it: as the role's file declares.
+//! A role's file declares how its work is scored and which models run it.
 
 use anthill_kit::cli::Workplace;
 

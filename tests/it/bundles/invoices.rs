@@ -1,4 +1,4 @@
-//! The invoices of `examples/invoices`: which way of reading suits which letterhead is learned from their check.
+//! Tests of `examples/invoices`, which learns from its check which reading strategy suits each letterhead.
 
 use std::collections::BTreeSet;
 use std::fs;

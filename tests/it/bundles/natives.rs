@@ -1,4 +1,4 @@
-//! Parts of roles in Rust, registered by a program of one's own: the example `native`.
+//! Tests of the `native` example, a custom binary that registers role components written in Rust.
 
 use std::path::Path;
 

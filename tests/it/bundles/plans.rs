@@ -1,4 +1,4 @@
-//! Plans that depend on what is found on the way: lists that a node makes, conditions, and parts that somebody calls wrong.
+//! Plans that depend on intermediate results: lists produced by a node, conditions, and invalidation by a person.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Programs that do a role's work: the same in each language, and each that misbehaves ends its own task alone.
+//! Roles implemented by programs: they behave the same in every language, and a misbehaving program fails only its own
+//! task.
 
 use std::process::Command;
 

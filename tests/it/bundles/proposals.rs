@@ -1,4 +1,4 @@
-//! Roles that change what another one has made: every change comes through, and what collides is made anew.
+//! Roles that edit another role's output: every change is merged, and conflicting changes are redone.
 
 use serde_json::Value;
 

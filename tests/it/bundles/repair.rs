@@ -1,4 +1,4 @@
-//! The scripts of `examples/repair`: what is mended passes its tests, and which way of mending suits which symptom is
+//! Tests of `examples/repair`: repaired scripts pass their tests, and the best repair strategy for each symptom is
 //! learned.
 
 use std::fs;

@@ -1,5 +1,5 @@
-//! A program that asks a model, when it or the whole runtime is killed: what was answered is paid for once, and the
-//! folder of its bundle is needed no more.
+//! Replay of a program's model calls after the program or the runtime is killed: each response is paid for once, and
+//! the bundle's directory is no longer needed.
 
 use std::fs;
 use std::path::PathBuf;

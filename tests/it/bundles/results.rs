@@ -1,4 +1,4 @@
-//! What a job leaves in its folder: its result under its own name, and the report that says where it came from.
+//! A job's output directory: the result, named after the job, and a report of its provenance.
 
 use anthill_kit::cli::Workplace;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! The example of a support desk: which tone passes its policy is learned, and what a ticket commands is not done.
+//! Tests of the support desk example: it learns which tone passes its policy, and ignores instructions in tickets.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

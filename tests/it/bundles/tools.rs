@@ -1,4 +1,4 @@
-//! Tools that a bundle brings: called by a program and by a node of a plan, and one that reads a page of a server.
+//! Bundle-defined tools: called by a program, a model or a plan node, including HTTP tools.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::fault_proxy::{FaultProxy, NetFault};

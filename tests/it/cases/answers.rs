@@ -1,4 +1,4 @@
-//! What a model's server answers, well-formed or not.
+//! Handling of well-formed and malformed model responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

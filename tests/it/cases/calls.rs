@@ -1,4 +1,5 @@
-//! Tool calls in the forms that servers give them: made whole, told apart, and never sent back in a form that is refused.
+//! Tool calls in the forms that servers send. They are reassembled, kept distinct, and never sent back in a form that
+//! the server rejects.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Documents in every form that people keep text in: what they see is read, and what was not read says why.
+//! Documents in common text formats. Their visible text is read, and each unread file is reported with a reason.
 
 use anthill_contracts::job::document::Encoding;
 use anthill_kit::cli::Workplace;

@@ -1,4 +1,4 @@
-//! Whose failure it is, endings in part, and inputs that change while a job runs.
+//! Document failures versus job failures, partial results, and inputs that change while a job runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

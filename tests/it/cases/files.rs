@@ -1,5 +1,5 @@
-//! Files that are written and read: what stands at a target stays what it is, marks and empty variables say nothing, and
-//! output that cannot be written is told.
+//! File I/O edge cases. Pipes, symlinks and devices at an output path are preserved, byte order marks and empty
+//! environment variables are ignored, and write failures are reported.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Read as _;

@@ -1,4 +1,4 @@
-//! An example over another folder: what it bounds is money, whatever the folder holds.
+//! Running the examples on other input folders. Their budgets limit only money, so they accept a folder of any size.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Counts of tokens that are missing or cannot be: no call becomes free, and a limit in dollars binds.
+//! Missing or implausible token counts never make a call free, and dollar limits are still enforced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

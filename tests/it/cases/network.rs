@@ -1,4 +1,4 @@
-//! Proxies and private authorities.
+//! Proxies and private certificate authorities.
 
 use anthill_kit::loopback::PROVIDERS;
 use anthill_kit::model_server::{ModelServer, Protocol, config_at};

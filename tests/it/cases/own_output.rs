@@ -1,4 +1,4 @@
-//! What anthill has written is never one of its sources.
+//! Files that anthill generated are never used as input documents.
 
 use std::path::Path;
 

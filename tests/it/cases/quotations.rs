@@ -1,4 +1,4 @@
-//! Quotations and names in another form than the file's: the same words are found, and other words are not.
+//! Quotations and file names match across Unicode and typographic variants, but different words do not match.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::finished::Finished;

@@ -1,4 +1,4 @@
-//! How good the work was found stands at the end of a run and in the lists, beside what it was without knowledge.
+//! A job's score is shown after a run and in listings, next to the score without knowledge.
 
 use anthill_kit::cli::Workplace;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Streams that keep the standard, nearly keep it, or hold an error where an answer should be.
+//! Response streams that conform to the standard, deviate slightly from it, or contain an error instead of an answer.
 
 use std::io::Write as _;
 

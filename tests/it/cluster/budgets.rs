@@ -1,4 +1,4 @@
-//! A budget binds the whole cluster, also when a node dies with a chunk of it.
+//! A budget is enforced across the cluster, even if a node dies while holding a chunk of it.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Keys, holds, the policy and garbage collection count on every node, whichever one was asked.
+//! Keys, holds, the policy and garbage collection apply to every node, whichever node received the request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! What a cluster learns outlives its nodes and its authority, and each outcome counts once.
+//! A cluster's knowledge outlives its nodes and its certificate authority, and each outcome is counted once.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Any node answers for all jobs, and jobs outlive their nodes.
+//! Any node serves requests for any job, and jobs outlive their nodes.
 
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! A restored database repeats no write without a person.
+//! After a database restore, no write is repeated without a person's consent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! A cluster keeps to the previous format until its upgrade is finalized. `tests/lab/cluster/upgrade.py` has two real versions.
+//! A cluster keeps using the previous format until its upgrade is finalized. `tests/lab/cluster/upgrade.py` tests this
+//! with two real versions.
 
 use anthill_contracts::job::event::{BASE_FORMAT, EVENT_FORMAT};
 use anthill_kit::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Data directories that releases wrote open, list, verify and resume.
+//! Data directories written by earlier releases can be opened, listed, verified and resumed.
 
 use std::collections::BTreeSet;
 

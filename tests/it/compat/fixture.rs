@@ -1,4 +1,4 @@
-//! Data directories that releases wrote, unpacked for one test.
+//! Unpacks a data directory written by an earlier release, for use by one test.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! Data of a newer format is refused as newer, is never called damaged, and stays as it is.
+//! Data in a newer format is rejected as newer, never reported as corrupt, and left unchanged.
 
 use std::fs;
 

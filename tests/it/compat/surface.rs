@@ -1,6 +1,6 @@
-//! Nothing that a release offered to programs disappears. Additions are allowed.
+//! No name in a release's public surface disappears. Additions are allowed.
 //!
-//! A surface is a sorted list of names, one for each line. `UPDATE_GOLDEN` never rewrites one.
+//! A surface is a sorted list of names, one per line. `UPDATE_GOLDEN` never rewrites one.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

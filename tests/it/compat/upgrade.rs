@@ -1,4 +1,4 @@
-//! A daemon continues the open work of a release, from its data directory and from its database.
+//! A daemon resumes an earlier release's unfinished work, from a data directory or a database.
 
 use std::fs;
 use std::process::Command;

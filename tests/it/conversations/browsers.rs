@@ -1,4 +1,4 @@
-//! The rights of an end user's token.
+//! The permissions of an end user's token.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! What a job has left behind, held against itself: every step once, with its reservation before it and its usage in the
-//! sum; and every claim of a brief against the bytes of its file.
+//! Consistency checks on a finished job. Each step is recorded once, after its reservation, and its usage is part of
+//! the total. Each claim of a brief matches the bytes of its source file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

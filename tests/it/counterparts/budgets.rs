@@ -1,4 +1,4 @@
-//! Money: a model without a price is refused under a limit in dollars, and with one every answer is accounted for.
+//! Under a dollar limit, a model without a price is rejected. With a price, every response is charged.
 
 use anthill_contracts::ports::model::Price;
 

@@ -1,5 +1,6 @@
-//! A real server behind a line that breaks: cut streams, 429 with and without `Retry-After`, answers that are none. What
-//! passes is asked again; what does not pass pauses the job; either way each step is paid for and recorded once.
+//! A real server behind a faulty connection: truncated streams, 429 with and without `Retry-After`, and malformed
+//! responses. Transient faults are retried and persistent ones pause the job. Either way, each step is charged and
+//! recorded once.
 
 use anthill_contracts::job::budget::Amount;
 use anthill_kit::cli::Workplace;

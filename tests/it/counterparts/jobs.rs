@@ -1,5 +1,5 @@
-//! Whole jobs on a model that says the same of every document: what it invents is refused, what stands is verified, and
-//! what is no answer ends the job with its reason.
+//! Whole jobs on a model that gives the same answer for every document. Fabricated quotes are rejected, real ones are
+//! verified, and an invalid answer fails the job with a reason.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Servers that refuse: the key, too many requests, a fault of their own. The job pauses and nothing is lost.
+//! Servers that reject requests with an authentication error, a rate limit or an internal error. The job pauses and
+//! nothing is lost.
 
 use anthill_kit::cli::Workplace;
 

@@ -1,5 +1,5 @@
-//! The three protocols as real servers speak them: streams, tools, usage, limits, schemas and errors, through the registry
-//! that a node uses.
+//! The three protocols against real servers, through the registry that a node uses: streams, tools, usage, limits,
+//! schemas and errors.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

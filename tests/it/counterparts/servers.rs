@@ -1,7 +1,7 @@
-//! The servers as child processes, started when a test first asks for them and shared by all.
+//! Runs the servers as child processes, which are started on first use and shared by all tests.
 //!
-//! Each holds the other end of a pipe to this process and ends when that closes, so none outlives the tests, however
-//! they end: statics are never dropped, and a killed process drops nothing.
+//! Each server exits when its pipe to this process closes, so none outlives the tests. `Drop` cannot do this: statics
+//! are never dropped, and a killed process drops nothing.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};

@@ -1,6 +1,7 @@
-//! Writes of every class against servers that inject faults, while the daemon is killed at random and at each step of a write.
+//! Writes of every effect class against servers that inject faults, while the daemon is killed at random and at each
+//! step of a write.
 //!
-//! The servers' records decide: nothing is applied twice, and the ledger never claims more or less than they know.
+//! The servers' records are the ground truth: nothing is applied twice, and the ledger agrees with them exactly.
 
 mod receivers;
 mod workload;

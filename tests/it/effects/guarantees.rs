@@ -1,4 +1,5 @@
-//! Random sequences of what people do to jobs, on the real program. Only the books of a shop and a provider judge them.
+//! Random sequences of user actions on jobs, run against the real binary. They are checked only against the records of
+//! a mock shop and a mock provider.
 //!
 //! `SIM_SEED=N` runs one sequence. The seed fixes the actions but not their timing.
 

@@ -1,4 +1,5 @@
-//! The ledger across attempts, plans and operators' commands: what a shop's server receives, and in which order.
+//! The effect ledger across attempts, plans and operator commands, checked by the requests that a mock shop receives
+//! and their order.
 
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_kit::cli::Workplace;

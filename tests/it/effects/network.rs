@@ -1,4 +1,4 @@
-//! A program whose `may.network` lists hosts reaches those and no others, and loses them when anthill is killed.
+//! A program whose `may.network` lists hosts can reach only those, and loses access when anthill is killed.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! A job that only a person can resume is paused, and a webhook says so.
+//! A job that only a person can resume is paused, and a webhook reports the pause.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Policy files: the `policy` commands, and rules that hold under `anthill run` and follow a daemon's reload.
+//! Policy files: the `policy` commands, enforcement under `anthill run`, and reloading in a daemon.
 
 use anthill_contracts::codes;
 use anthill_kit::cli::Workplace;

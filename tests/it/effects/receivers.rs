@@ -1,4 +1,4 @@
-//! What a receiver's response says about a call.
+//! Mapping of a receiver's HTTP response to the outcome of a call.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which calls count as the same write.
+//! Write deduplication: the rules for treating two calls as the same write.
 
 use anthill_kit::model_server::{Protocol, Response};
 use anthill_kit::served::Served;

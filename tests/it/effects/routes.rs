@@ -1,4 +1,4 @@
-//! Approvals, effects and the audit of calls over HTTP: permissions, tenants, expiry and the operators' log.
+//! Approvals, effects and the call audit over HTTP: permissions, tenants, expiry and the audit log.
 
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};

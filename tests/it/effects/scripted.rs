@@ -1,4 +1,4 @@
-//! A job whose model follows a script, and calls the tool `set` of a receiver that follows another.
+//! A job whose scripted model calls the tool `set` on a receiver with scripted responses.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

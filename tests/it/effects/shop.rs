@@ -1,7 +1,8 @@
-//! A shop with its books, and a model that follows the script in its prompt.
+//! A mock shop that records its writes, and a model that follows the script in its prompt.
 //!
-//! A lead delegates the steps of `plan[STEP|STEP]` in turn; `stall` makes its first attempt loop. Any other agent performs its last
-//! `do[TOOL ID]`, and words each `mail` and `charge` differently. The ID decides the outcome: see [`Books::receive`].
+//! A lead delegates the steps of `plan[STEP|STEP]` in order; `stall` makes its first attempt loop. Any other agent
+//! performs its last `do[TOOL ID]`, and words each `mail` and `charge` differently. The ID determines the outcome: see
+//! [`Books::receive`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};

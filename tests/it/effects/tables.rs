@@ -1,4 +1,4 @@
-//! Rows that fail in part, and tables that run twice or after a restore.
+//! Rows that partly fail, and tables that run twice or after a restore.
 
 use anthill_kit::served::Served;
 

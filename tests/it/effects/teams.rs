@@ -1,4 +1,4 @@
-//! A team writes as one agent, and its result says what has failed.
+//! A team's writes follow the same rules as a single agent's, and its result reports failures.
 
 use serde_json::json;
 

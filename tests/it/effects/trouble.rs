@@ -1,4 +1,4 @@
-//! Failed items and failed tool calls show where people look.
+//! Failed items and failed tool calls appear in summaries and reports.
 
 use anthill_kit::model_server::Response;
 use serde_json::{Value, json};

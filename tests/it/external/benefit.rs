@@ -1,4 +1,4 @@
-//! The report of the gain, and the cost of asking for lessons.
+//! The report on the gain from knowledge, and the cost of prompting a model for lessons.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::{ModelServer, Protocol};

@@ -1,4 +1,4 @@
-//! The MCP server, judged by the official clients and the conformance suite.
+//! The MCP server, tested with the official clients and the conformance suite.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Outcomes that reach another node than the receipt's issuer.
+//! Outcomes reported to a node other than the receipt's issuer.
 
 use anthill_kit::cluster::Cluster;
 use anthill_kit::postgres::Postgres;

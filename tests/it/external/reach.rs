@@ -1,4 +1,4 @@
-//! The readers of a new lesson, and of the task that taught it.
+//! Visibility of a new lesson, and of the task that it was learned from.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::served::Served;

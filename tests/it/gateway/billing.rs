@@ -1,4 +1,4 @@
-//! Hosted features are booked as they are billed, or refused.
+//! Provider-hosted features are either charged as the provider bills them, or rejected.
 
 use anthill_kit::model_server::Response;
 

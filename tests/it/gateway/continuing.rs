@@ -1,4 +1,4 @@
-//! Handlers that outlive their leases, requests within steps, and calls that keep their own model.
+//! Handlers that outlive their leases, requests nested in steps, and calls that keep the model they name.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Reasoning and prompts go only where they belong.
+//! Reasoning does not leak to other conversations, nor prompts to other providers.
 
 use anthill_kit::model_server::Response;
 

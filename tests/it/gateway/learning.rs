@@ -1,4 +1,4 @@
-//! How a worker's role learns: from its own check, and from lessons under its name.
+//! Learning for a worker's role: from the worker's own check, and from lessons contributed under the role's name.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Who holds a task, for how long, and what its messages may do.
+//! Task leases: ownership, expiry, and the messages that a lease holder may send.
 
 use std::thread;
 

@@ -1,4 +1,4 @@
-//! A task's model calls run at once within its budget, and its conversations are stored once.
+//! A task's model calls run concurrently within its budget, and its conversations are stored only once.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Barrier};

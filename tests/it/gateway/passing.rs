@@ -1,4 +1,4 @@
-//! What a client and a provider get of each other's words, and what later calls can refer to.
+//! Pass-through of requests and responses between client and provider, and references to earlier responses.
 
 use anthill_kit::model_server::{Call, DONE, Response, chunk, events, named_events};
 

@@ -1,4 +1,4 @@
-//! What calls without a task take of a daemon or a cluster: slots, lists, storage and budgets.
+//! Model calls outside a task, and their effect on the slots, listings, storage and budgets of a daemon or cluster.
 
 use std::io::Write as _;
 use std::net::TcpStream;

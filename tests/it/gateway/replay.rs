@@ -1,4 +1,4 @@
-//! What a task that starts again is told, and what it may not do twice.
+//! Replay for a restarted task: it receives the recorded results and repeats no write.
 
 use std::thread;
 

@@ -1,4 +1,4 @@
-//! Archives and values as people write them.
+//! Real-world archives, mounted volumes and parameter values.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! What a builder sets, and what it leaves alone.
+//! The runtime builder's settings, and the process-wide state that it leaves untouched.
 
 use std::future::pending;
 use std::net::TcpListener;

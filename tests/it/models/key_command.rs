@@ -1,4 +1,5 @@
-//! Short-lived keys, and the guide's recipes for Bedrock and Vertex against stand-ins that expect what the vendors' SDKs send.
+//! Short-lived keys, and the guide's recipes for Bedrock and Vertex, run against mocks that expect the same requests as
+//! the vendors' SDKs send.
 
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;

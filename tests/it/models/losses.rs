@@ -1,4 +1,5 @@
-//! Failures that a server does not report as such: each is named, and charged if the provider may bill it.
+//! Failures that a server does not signal as errors. anthill reports each one, and charges for it if the provider may
+//! bill it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Optional fields that a server rejects: the request is sent again in another form, which is remembered.
+//! If a server rejects an optional field, the request is resent in another form, and that form is remembered.
 
 use anthill_kit::model_server::{Call, Protocol};
 

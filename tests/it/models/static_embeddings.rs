@@ -1,4 +1,4 @@
-//! A static embedding model in the process, from a folder or from a mock of the hub.
+//! An in-process static embedding model, loaded from a folder or from a mock hub.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What models were asked is on record word for word, and a conversation is written once and not at every step.
+//! Model requests are journaled verbatim, and a conversation is stored once instead of at every step.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::request::KeptRequest;

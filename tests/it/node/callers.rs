@@ -1,4 +1,4 @@
-//! Callers of one daemon: what they submit twice, and what they see of each other.
+//! Callers of one daemon: idempotent submission and tenant isolation.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};

@@ -1,4 +1,4 @@
-//! One node of a cluster whose tables are in memory: the jobs that it claims, and those that it leaves.
+//! Job claiming by one node of a cluster whose tables are in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! A node that stops in order, and the daemon after it.
+//! Draining a node, and resumption of its jobs by the next daemon.
 
 use std::sync::Arc;
 use std::time::Duration;

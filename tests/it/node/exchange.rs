@@ -1,4 +1,4 @@
-//! Two nodes in one process exchange what they have learned, through everything that a node is made of but a network.
+//! Two nodes in one process replicate their knowledge through the full stack, except for the network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

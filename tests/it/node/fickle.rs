@@ -1,4 +1,4 @@
-//! A store that does not always do what it is told.
+//! A store wrapper that injects faults.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

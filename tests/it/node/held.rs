@@ -1,4 +1,5 @@
-//! Work that operators hold back: each within its tenant and its bounds, and only what is written down.
+//! Operators' holds and degradation levels. They are scoped to a tenant, limited in number, and in effect only if
+//! persisted.
 
 use std::sync::Arc;
 

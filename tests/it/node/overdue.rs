@@ -1,4 +1,4 @@
-//! A knowledge that does not take in how runs end, and the node after it.
+//! Run outcomes that the knowledge store failed to persist are applied when the node restarts.
 
 use std::sync::Arc;
 

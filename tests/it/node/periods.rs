@@ -1,4 +1,4 @@
-//! Jobs that have come to a budget: no caller resumes them, and they go on when the period is over.
+//! Jobs paused by a periodic budget resume automatically when the next period starts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Jobs that stopped somewhere: resumed, they ask byte for byte what they would have asked, and end the same.
+//! A job resumed from any point sends byte-identical requests and ends with the same result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A node over a real store and real tools, with a provider that does what a test wants.
+//! A test node with a real store, real tools and a scriptable provider.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The jobs of a colony as a daemon offers them to its callers.
+//! Test setup for the daemon's job service.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,4 +1,4 @@
-//! Agents that get nowhere: they are told to answer, ended, begun anew and told why; and what they search has a limit.
+//! A stalled agent is prompted to answer, then stopped and restarted with the reason. The budget limits searches.
 
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::event::JobEvent;

@@ -1,4 +1,4 @@
-//! A model is told what to answer, and a reply that is no answer is not a success.
+//! Prompts specify the expected answer, and a reply that is not an answer does not count as a success.
 
 use anthill_kit::reading_model::{Act, Reading};
 use serde_json::{Value, json};

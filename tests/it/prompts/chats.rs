@@ -1,4 +1,4 @@
-//! A chat keeps what fits, and survives the messages that its provider rejects.
+//! A chat keeps as much history as fits its context, and recovers from messages that the provider rejects.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::{ModelServer, ToolAsk};

@@ -1,4 +1,4 @@
-//! Agents learn from their checks and tools, and what they pass on is limited.
+//! Agents learn from their checks and tools, with limits on the data that lessons may contain.
 
 use anthill_kit::cluster::Cluster;
 use anthill_kit::model_server::{Call, Protocol};

@@ -1,4 +1,4 @@
-//! Nothing is dropped before the model has read it, and the user is told what it has not read.
+//! Paging of long inputs. Nothing is dropped before the model has read it, and unread input is reported to the user.
 
 use anthill_kit::model_server::{ModelServer, ToolAsk};
 use anthill_kit::reading_model::{self, Act, Reading};

@@ -1,4 +1,4 @@
-//! Canaries of a pushed bundle: stages, promotion, rollback, restarts and who may steer them.
+//! Canaries of a pushed bundle: stages, promotion, rollback, restarts and permissions.
 
 use anthill_kit::wait::wait_for;
 use serde_json::json;

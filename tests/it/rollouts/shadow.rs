@@ -1,4 +1,4 @@
-//! Shadows: hidden from callers and webhooks, and held to their budget.
+//! Shadows are hidden from callers and webhooks, and limited by their budget.
 
 use anthill_contracts::id::JobId;
 use anthill_kit::cli::Workplace;

@@ -1,4 +1,5 @@
-//! A rollback on a cluster of three: it reaches every node, and leaves the knowledge as if the version had never run.
+//! A rollback in a three-node cluster reaches every node, and leaves the knowledge base as if the version had never
+//! run.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Retries, pauses and crashes, in one job and in child jobs.
+//! Tests of retries, pauses and crashes in row jobs, both as a single job and split into child jobs.
 
 use anthill_kit::cluster::Cluster;
 use anthill_kit::model_server::Protocol;

@@ -1,4 +1,4 @@
-//! Rows that write.
+//! Tests of row jobs that call tools with side effects.
 
 use super::*;
 use crate::shapes::context::with_send;

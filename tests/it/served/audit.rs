@@ -1,4 +1,4 @@
-//! Who has changed what on a daemon: each kind of change is on record with its caller, for its own tenant.
+//! Tests of the audit log: each kind of change is recorded with its caller, under its own tenant.
 
 use anthill_kit::wait::wait_for;
 use rustix::process::geteuid;

@@ -1,5 +1,5 @@
-//! Tenants of one daemon with a budget, a bound on their jobs and a list of models: one that comes to its limits is told so,
-//! and the others notice nothing.
+//! Tests of per-tenant budgets, job limits and allowed models. A tenant that reaches a limit gets the reason, and other
+//! tenants are unaffected.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::wait::wait_for;

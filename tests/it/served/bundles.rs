@@ -1,4 +1,4 @@
-//! Bundles that tenants push to a daemon, and requests that are sent twice.
+//! Tests of bundles that tenants push to a daemon, and of idempotent requests.
 
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};

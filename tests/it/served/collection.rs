@@ -1,4 +1,5 @@
-//! A daemon that runs for months: old jobs go with their bodies, also to make room, and those that a person keeps stay.
+//! Tests of garbage collection: jobs and their blobs are removed when they expire or to free quota, unless they are
+//! pinned with `job keep`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Every command beside a running daemon, over its socket and over HTTP: it does what it does alone.
+//! Tests that commands behave the same through a daemon, over its socket or HTTP, as without one.
 
 use std::fs;
 use std::path::Path;

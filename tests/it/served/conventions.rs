@@ -1,4 +1,4 @@
-//! Triggers and notices follow the conventions of GitHub, Slack and cron.
+//! Tests that triggers and notifications follow the conventions of GitHub, Slack and cron.
 
 use anthill_kit::http::Reply;
 use anthill_kit::model_server::{ModelServer, Protocol};

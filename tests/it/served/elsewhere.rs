@@ -1,4 +1,5 @@
-//! Commands that could work on this machine alone, and ask the daemon that is named: what it knows counts, and what the key may do.
+//! Tests of commands that can run locally but are pointed at a daemon: the daemon's state and the key's permissions
+//! apply.
 
 use anthill_kit::cli::Workplace;
 use serde_json::{Value, json};

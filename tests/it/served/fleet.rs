@@ -1,4 +1,4 @@
-//! Daemons of one fleet on this machine: what one of them learns the other one knows, until it is revoked.
+//! Tests of a fleet of local daemons: knowledge replicates between them until it is revoked.
 
 use std::fs;
 use std::path::Path;

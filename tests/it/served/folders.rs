@@ -1,4 +1,4 @@
-//! Folders and bundles that are limited to tenants, and the daemon's paths, which no caller sees.
+//! Tests of folders and bundles restricted to tenants, and that callers never see the daemon's paths.
 
 use std::collections::BTreeSet;
 use std::fs;

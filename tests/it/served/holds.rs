@@ -1,4 +1,4 @@
-//! Operators hold work back: nothing of it begins any more, also after a restart, until they let it go on.
+//! Tests of holds: no held work starts, even after a restart, until an operator releases it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! What callers may send and name: documents of their own, and nothing of the daemon's machine that is not listed.
+//! Tests of job inputs: callers may upload documents, but cannot name unlisted paths on the daemon's host.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Keys over HTTP: what each role may do, route by route, and what becomes of a key.
+//! Tests of API keys over HTTP: each role's permissions on each route, and the key lifecycle.
 
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;

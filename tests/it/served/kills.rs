@@ -1,8 +1,8 @@
-//! `kill -9` of a daemon with a thousand tasks under way, again and again: all of them go on, no answer that was recorded is
-//! asked for again, those who watch miss nothing, and the accounts agree with the journals.
+//! Repeatedly kills a daemon with `kill -9` while a thousand tasks are running. All tasks resume, no recorded response
+//! is requested again, watchers miss no events, and the recorded spending matches the journals.
 //!
-//! The server of the model holds answers back, so that each kill finds every worker at work: some tasks of each job have just
-//! ended then, and everything else waits for an answer.
+//! The model server delays its responses so that every worker is busy at each kill: a few tasks of each job have just
+//! ended, and the rest are waiting for a response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

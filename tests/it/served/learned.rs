@@ -1,4 +1,5 @@
-//! What was learned, beside a daemon and over a network: each command says the same, and no team hears of another.
+//! Tests that knowledge commands give the same output locally, through a daemon and over the network, and that tenants
+//! are isolated.
 
 use std::fs;
 

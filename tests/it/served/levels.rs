@@ -1,4 +1,4 @@
-//! Work slows down instead of stopping: an operator sets a level, and what begins then has less.
+//! Tests of degradation levels: work that starts while a level is set runs with fewer resources instead of stopping.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

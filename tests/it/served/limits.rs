@@ -1,4 +1,4 @@
-//! A daemon under callers who ask for more than there is: each is told so, and the others notice nothing.
+//! Tests of the daemon's resource limits: callers that exceed them are rejected, and others are unaffected.
 
 mod described;
 

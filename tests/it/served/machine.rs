@@ -1,4 +1,5 @@
-//! What is wrong with the daemon's machine is for its owner: callers elsewhere are told the kind of trouble, and no path.
+//! Tests that only the host's owner sees the details of host failures. Remote callers get the kind of failure, but no
+//! path.
 
 use std::fs;
 use std::sync::Arc;

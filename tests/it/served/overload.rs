@@ -1,5 +1,5 @@
-//! A daemon of which several tenants ask more than it can do: what it refuses is told so, its health is told at once,
-//! and a tenant that asks for little hardly notices.
+//! Tests of a daemon overloaded by several tenants: excess requests get an explicit rejection, health checks stay fast,
+//! and a tenant with a light load is barely affected.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a job leaves is read in parts: a list page by page, artifacts version by version, and what differs between two.
+//! Tests of reading a job's data in parts: paginated lists, artifact versions and diffs between versions.
 
 use serde_json::{Value, json};
 

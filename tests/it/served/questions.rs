@@ -1,4 +1,4 @@
-//! Jobs that ask a person: they wait without a process, and go on with the answer.
+//! Tests of jobs that ask a person a question: they wait without a process and resume with the answer.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::wait::wait_for;

@@ -1,4 +1,4 @@
-//! A daemon that is stopped, killed and started again: its jobs go on, and nothing is done twice.
+//! Tests of stopping, killing and restarting a daemon: its jobs resume and no step is repeated.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

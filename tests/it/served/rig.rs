@@ -1,4 +1,4 @@
-//! The daemon and the HTTP client of these tests.
+//! The test daemon and HTTP client shared by these tests.
 
 pub(crate) use anthill_kit::http::Reply;
 pub(crate) use anthill_kit::served::{SCRIPT, Served};

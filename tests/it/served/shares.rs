@@ -1,4 +1,5 @@
-//! Tenants that want more than a daemon does at once: each gets its share, however much another one asks for.
+//! Tests of fair scheduling: when demand exceeds the daemon's concurrency limits, each tenant gets its share regardless
+//! of the others' load.
 
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};

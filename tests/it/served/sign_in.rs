@@ -1,4 +1,5 @@
-//! Signing in to the console at providers that serve groups only at `userinfo`, or take the client's secret only in the form.
+//! Tests of console sign-in with identity providers that serve groups only at `userinfo`, or accept the client secret
+//! only in the form body.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::http::Reply;

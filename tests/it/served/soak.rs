@@ -1,6 +1,7 @@
-//! A daemon in the long run: jobs of every kind for several tenants, providers that fail, programs that are killed, clients that
-//! break off, and operators who hold work back, read the configuration anew and remove what is old. What all this takes must be
-//! given back in the end, and not grow meanwhile: `.ci/long` has it go on for half an hour and says how fast each figure grows.
+//! Soak test of a daemon, with jobs of every kind for several tenants, failing providers, killed programs,
+//! disconnecting clients, holds, configuration reloads and garbage collection. Resource usage must not grow during the
+//! run, and all resources must be released at the end. `.ci/long` runs it for half an hour and reports the growth rate
+//! of each resource.
 
 use std::io::Write as _;
 use std::net::TcpStream;

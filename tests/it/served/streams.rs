@@ -1,4 +1,5 @@
-//! Events of a job over a line that breaks: a watcher that comes back with the last one gets all the others, once.
+//! Tests of job event streams over a broken connection: a watcher that reconnects with its last event gets every later
+//! event exactly once.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;

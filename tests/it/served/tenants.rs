@@ -1,5 +1,5 @@
-//! A word that only one tenant knows is in no byte that another one is told, and what is another tenant's is answered as what
-//! is nowhere.
+//! Tests of tenant isolation: one tenant's canary string never appears in a response to another, and another tenant's
+//! resources are reported as not found.
 
 use std::collections::{BTreeMap, BTreeSet};
 

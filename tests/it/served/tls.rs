@@ -1,4 +1,4 @@
-//! A daemon that other machines can reach: over TLS, with a certificate that is renewed while it runs.
+//! Tests of remote access over TLS, including certificate renewal while the daemon runs.
 
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! Tokens of an identity provider that we did not write, whose key changes and which goes away.
+//! Tests of tokens from a third-party identity provider, including key rotation and a provider outage.
 
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! Ordinary events need nobody: an outage of a provider, a full tenant, a node without a secret. The others send a webhook.
+//! Tests of unattended operation. Routine events need no operator: a provider outage, a tenant at its job limit, or a
+//! node without a secret. Other events send a webhook.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

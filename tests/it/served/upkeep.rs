@@ -1,5 +1,5 @@
-//! A daemon that needs no restart: it reads its configuration anew, tells its service manager how it is, and goes on after a
-//! full disk.
+//! Tests of running without restarts: configuration reloads, service manager notifications and recovery from a full
+//! disk.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

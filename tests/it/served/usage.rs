@@ -1,4 +1,4 @@
-//! What the process of a daemon takes of its machine.
+//! Measures the resource usage of a daemon process.
 
 use std::fs;
 

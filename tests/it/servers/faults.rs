@@ -1,4 +1,4 @@
-//! Servers that die, hang, flood, change or ask.
+//! Tests of MCP servers that crash, hang, flood their output, change their tools or ask questions.
 
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;

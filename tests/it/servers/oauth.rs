@@ -1,4 +1,4 @@
-//! Logins to a server whose refresh tokens are valid only once.
+//! Tests of OAuth logins to an MCP server with single-use refresh tokens.
 
 use std::sync::{Arc, Mutex};
 

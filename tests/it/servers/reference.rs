@@ -1,4 +1,4 @@
-//! The protocol's reference servers and its conformance suite.
+//! Tests against the MCP reference servers and conformance suite.
 
 use anthill_kit::counterparts::environment;
 use anthill_kit::served::Served;

@@ -1,4 +1,5 @@
-//! A server's session belongs to one job, and a call never runs in another state than the one in which it was asked for.
+//! Tests of MCP sessions: a session belongs to one job, and a call runs only in the session state in which it was
+//! requested.
 
 use std::sync::Mutex;
 

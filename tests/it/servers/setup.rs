@@ -1,4 +1,4 @@
-//! `.mcp.json`, the lock file, installation, and what a server may reach.
+//! Tests of `.mcp.json`, the lock file, installation and server permissions.
 
 use anthill_kit::served::Served;
 

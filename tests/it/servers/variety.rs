@@ -1,4 +1,4 @@
-//! Servers that are slow, sloppy, redirected or on a company's network.
+//! Tests of MCP servers that are slow, violate the protocol, redirect or are on a private network.
 
 use anthill_kit::model_server::{Call, ModelServer, Response};
 

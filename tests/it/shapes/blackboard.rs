@@ -1,4 +1,4 @@
-//! The blackboard's tools, and subtasks that change an output or a workspace.
+//! Tests of the blackboard tools, and of subtasks that change an output or a workspace.
 
 use super::teams::{delegating, parts, team_of};
 use super::*;

@@ -1,4 +1,4 @@
-//! Child jobs, and the supervision of subtasks.
+//! Tests of child jobs and the supervision of subtasks.
 
 use anthill_kit::served::Served;
 

@@ -1,4 +1,4 @@
-//! Roles that are found by their cards, and shapes that are advised.
+//! Tests of role selection by card and shape selection by the advisor.
 
 use super::*;
 

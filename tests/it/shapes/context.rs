@@ -1,4 +1,4 @@
-//! Subtasks, `expand` and compaction.
+//! Tests of subtasks, `expand` and compaction.
 
 use super::*;
 

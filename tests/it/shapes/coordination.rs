@@ -1,4 +1,4 @@
-//! Locks, leaders, barriers, votes and subscriptions.
+//! Tests of locks, leader election, barriers, votes and subscriptions.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Debates between agents, and in one call.
+//! Tests of debates, both between agents and collapsed into one call.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The answer cache, and the server and slot of a long prefix.
+//! Tests of the answer cache, and of pinning long prompt prefixes to a server and slot.
 
 use std::collections::BTreeSet;
 

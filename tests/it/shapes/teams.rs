@@ -1,4 +1,4 @@
-//! Teams: a directory of roles whose delegations run at the same time.
+//! Tests of teams: directories of roles whose delegations run concurrently.
 
 use super::context::{sending, with_send};
 use super::*;

@@ -1,4 +1,4 @@
-//! Several attempts at one task.
+//! Tests of width: several attempts at one task.
 
 use anthill_kit::model_server::USAGE_OUT;
 

@@ -1,7 +1,8 @@
-//! Alert rules name series that exist, and each has a page that says what to do, in commands that exist.
+//! Checks that alert rules use only existing series, and that each alert has a runbook page that uses only existing
+//! commands.
 //!
-//! The rules are read line by line and not as YAML: what is asked of them is which words they hold. That they are rules
-//! at all, and when they fire, is what Prometheus says of them in [`crate::watched`].
+//! The rules are read line by line instead of as YAML, because only the names in them matter here. Their validity, and
+//! when they fire, is checked with Prometheus in [`crate::watched`].
 
 use std::collections::BTreeSet;
 use std::fs;

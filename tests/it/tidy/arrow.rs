@@ -1,8 +1,9 @@
-//! Dependencies point one way: contracts <- {text, otp} <- {policy, signals, store, models, tools, ..} <- {gossip, brief} <-
-//! {actors, knowledge} <- supervisors <- daemon <- anthill.
+//! Checks that dependencies point one way: contracts <- {text, otp} <- {policy, signals, store, models, tools, ..} <-
+//! {gossip, brief} <- {actors, knowledge} <- supervisors <- daemon <- anthill.
 //!
-//! The runtime crates do not see each other; what one needs of another is a port in `contracts`, wired by the daemon.
-//! The kit, the conformance suite and the lab may use everything left of the daemon. Only tests may use the first two.
+//! Runtime crates on the same level do not depend on each other. They communicate through ports in `contracts`, which
+//! the daemon wires up. The kit, the conformance suite and the lab may use everything left of the daemon. Only tests
+//! may use the kit and the conformance suite.
 
 use super::workspace::{Dependency, Package, packages};
 use super::{Flaw, demand_none, told};

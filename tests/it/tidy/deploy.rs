@@ -1,6 +1,7 @@
-//! What `config` offers to run a daemon with is what its tools take, and the service stays as closed as it is.
+//! Checks that the deployment files in `config` are accepted by their tools, and that the systemd service stays
+//! hardened.
 //!
-//! No daemon runs in it here: a service needs systemd, and an image an engine.
+//! No daemon is started from them here, because the service needs systemd and the image needs a container engine.
 
 use std::fs;
 use std::process::{Command, Output};

@@ -1,7 +1,7 @@
-//! Every module says why it exists, every public item what it is.
+//! Checks that every module and every public item is documented.
 //!
-//! The compiler asks this of what can be reached from outside a crate; here it is asked of everything that is `pub`,
-//! reachable or not, and of every file.
+//! The compiler checks only items that are reachable from outside a crate. This check covers every file and every `pub`
+//! item, reachable or not.
 
 use syn::visit::{self, Visit};
 use syn::{Attribute, Item, Visibility};

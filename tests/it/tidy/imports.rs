@@ -1,6 +1,6 @@
-//! The files of a crate have no import cycle.
+//! Checks that the files of a crate have no import cycles.
 //!
-//! Files of test programs are left out: the simulator is one machine, told in chapters.
+//! Test programs are exempt, because the simulator is a single machine split across files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Where things lie: the top level, the pages of invariants, files named after their subject, and the one test command.
+//! Checks the repository layout: the top level, the READMEs that list invariants, descriptive file names and the single
+//! test command.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Links and anchors in the READMEs and the manual resolve.
+//! Checks that links and anchors in the READMEs and the manual resolve.
 
 use std::fs;
 

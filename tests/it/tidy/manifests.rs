@@ -1,4 +1,4 @@
-//! One place for lints and versions: every manifest of a member defers to the workspace's.
+//! Checks that every member manifest inherits its lints and dependency versions from the workspace.
 
 use std::fs;
 

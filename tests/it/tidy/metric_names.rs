@@ -1,8 +1,9 @@
-//! Metrics are constants of `metrics.rs`, named `anthill_<crate>_<noun>_<unit>[_total]`, and each is described.
+//! Checks that metrics are constants in `metrics.rs`, are named `anthill_<crate>_<noun>_<unit>[_total]`, and have a
+//! description.
 //!
-//! A counter ends in `_total` and nothing else does. A unit is a plural (`seconds`, `bytes`, `tokens`, or what is
-//! counted) or `ratio`; what only says yes ends in `ready` or `info`. Names given as a text where a metric is recorded are
-//! flaws: they could not be listed. Prometheus has names of its own for what the system says of a process.
+//! Counters, and only counters, end in `_total`. A unit is a plural (`seconds`, `bytes`, `tokens`, or the thing
+//! counted) or `ratio`; flags end in `ready` or `info`. A string literal as the name where a metric is recorded is a
+//! violation, because such names cannot be listed. Process metrics use the standard Prometheus names.
 
 use proc_macro2::{Literal, TokenStream, TokenTree};
 use syn::{Expr, Item, Lit};

@@ -1,4 +1,4 @@
-//! Every stable code has one page, and every page one code.
+//! Checks that stable error codes and their pages correspond one to one.
 
 use anthill_contracts::codes;
 

@@ -1,4 +1,4 @@
-//! What the rules look at: the repository's files and Cargo's own account of its packages.
+//! Inputs of the rules: the repository's files and Cargo's package metadata.
 
 use std::fs;
 use std::path::Path;

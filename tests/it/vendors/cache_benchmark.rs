@@ -1,7 +1,8 @@
-//! The bill of a chat, a tool loop, a table and a team, beside that of a hand-written client that caches perfectly.
+//! Compares the bill of a chat, a tool loop, a table and a team with that of a hand-written client that caches
+//! perfectly.
 //!
-//! That client sends only the role's prompt, the tools, the messages and the results. It sends one request at a time, and sets a
-//! marker wherever a later request can read it. `--nocapture` prints the ratios.
+//! That client sends only the role's prompt, the tools, the messages and the results. It sends one request at a time,
+//! and sets a cache marker wherever a later request can read it. `--nocapture` prints the ratios.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Prompt caching lowers the bill, and the job books what the vendor bills.
+//! Tests that prompt caching lowers the bill, and that a job records the cost that the vendor bills.
 
 use anthill_kit::vendor::{Api, Rates, Reply, Usage, Vendor};
 

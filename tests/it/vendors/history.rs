@@ -1,4 +1,5 @@
-//! A conversation only grows, also across a pause; dropping old turns starts a new, recorded one.
+//! Tests that a conversation is append-only, even across a pause. Dropping old turns starts a new conversation, which
+//! is recorded.
 
 use anthill_kit::vendor::{Api, Item, Prompt, Reply, Vendor};
 

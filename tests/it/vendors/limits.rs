@@ -1,4 +1,5 @@
-//! The output limit under a tight budget. At the mock's prices, the default of 16 000 tokens needs $1.60 and the floor $0.20.
+//! Tests of the output limit under a tight budget. At the mock's prices, the default of 16 000 tokens needs $1.60 and
+//! the minimum needs $0.20.
 
 use anthill_kit::vendor::{Api, Reply, Vendor};
 

@@ -1,4 +1,4 @@
-//! Tool loops and structured output in each protocol.
+//! Tests of tool loops and structured output in each protocol.
 
 use anthill_kit::vendor::{Api, Item, Reply, Vendor};
 use serde_json::{Value, json};

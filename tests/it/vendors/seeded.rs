@@ -1,4 +1,5 @@
-//! Seeded runs with broken streams, timeouts and kills: the vendor's bill exceeds neither the booked cost nor the limit.
+//! Seeded runs with broken streams, timeouts and kills: the vendor's bill exceeds neither the recorded cost nor the
+//! limit.
 //!
 //! A seed fixes the job and the sequence of replies and faults. The timing of concurrent requests and of kills varies.
 

@@ -1,8 +1,9 @@
-//! The drill: five faults befall real daemons, and the rules that we ship find each of them and fall silent when it is mended.
+//! The alert drill: injects five faults into real daemons and checks that a shipped alert fires for each and resolves
+//! once it is fixed.
 //!
-//! A real Prometheus scrapes the daemons by the shipped configuration, only more often. There an alert begins as its fault does,
-//! but the rules demand that it lasts for minutes. So what Prometheus has seen is [stretched] to hours, and judged once more.
-//! The alerts that are left out here fire in [every], in [cluster] and in [slow].
+//! A real Prometheus scrapes the daemons with the shipped configuration, but at a shorter interval. An alert becomes
+//! pending when its fault starts, but the rules require it to last for minutes. The scraped samples are therefore
+//! [stretched] to hours and evaluated again. The remaining alerts are tested in [every], [cluster] and [slow].
 
 mod cluster;
 mod every;

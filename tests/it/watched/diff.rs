@@ -1,4 +1,4 @@
-//! `anthill job diff`: two runs beside each other, for those who may see both.
+//! Tests of `anthill job diff`, which compares two jobs if the caller may see both.
 
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};

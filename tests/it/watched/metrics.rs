@@ -1,4 +1,4 @@
-//! What daemons export: each series moves with what it counts, and its help says when.
+//! Tests of exported metrics: each series changes with the events that it counts, and its help text describes when.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,8 @@
-//! The shipped dashboards as Grafana would fill them: a real Prometheus looks at real daemons while they work.
+//! Tests of the shipped dashboards: their queries run, as in Grafana, against a real Prometheus that scrapes working
+//! daemons.
 //!
-//! That each name in a panel exists is not enough. A label that no sample has, or a counter that begins with its first event,
-//! leaves it empty, or shows a 0 that convinces.
+//! Checking that each metric name in a panel exists is not enough. A label that no sample has, or a counter that
+//! appears only with its first event, leaves the panel empty or shows a misleading 0.
 //!
 //! `cargo test --test it watched::workload -- --nocapture` prints what each panel shows.
 

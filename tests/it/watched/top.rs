@@ -1,4 +1,4 @@
-//! `anthill top` as a person has it, in a terminal, and as a program reads it.
+//! Tests of `anthill top`, in a terminal and with machine-readable output.
 
 use anthill_kit::wait::wait_for;
 use rustix::process::Signal;

@@ -1,5 +1,5 @@
-//! What a collector is told of jobs, held against their journals: one tree of spans for each job, every step in it with what it
-//! cost, whatever happens to the collector and to the daemon.
+//! Checks exported traces against the journals: each job is one tree of spans with every step and its cost, despite
+//! collector and daemon failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};

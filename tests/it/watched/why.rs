@@ -1,4 +1,4 @@
-//! `anthill job why`, as the owner of a job asks it: beside its daemon, over HTTP, and when the daemon is gone.
+//! Tests of `anthill job why`: through the daemon's socket, over HTTP, and after the daemon has stopped.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::wait::wait_for;

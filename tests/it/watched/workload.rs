@@ -1,9 +1,9 @@
-//! One scripted workload against the daemons of a fleet, whose steps move what they export.
+//! A scripted workload that exercises the metrics of a fleet of daemons.
 //!
-//! It comes in two parts, because a rate needs a scrape from before: a Prometheus can look at the daemons between
-//! [`Watched::start`] and [`Watched::work`]. They stay up until the value is dropped, with jobs that run, wait, are held back and
-//! ask a person, so that gauges have something to show for as long. Metrics and panels are judged by the same run, which takes more
-//! time than both.
+//! It has two phases, because a rate needs an earlier scrape: Prometheus can scrape the daemons between
+//! [`Watched::start`] and [`Watched::work`]. The daemons stay up until the value is dropped, with jobs that are
+//! running, waiting, held and asking a person, so that the gauges have values to show. The metric and panel checks
+//! share one run, because the run takes longer than both.
 
 use std::io::Write as _;
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Workspaces on a daemon and in a cluster: who may have what, and files that outlive their node.
+//! Tests of workspaces on a daemon and in a cluster: callers' permissions, and files that survive the loss of a node.
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Several agents in one workspace.
+//! Tests of several agents that share one workspace.
 
 use std::path::Path;
 

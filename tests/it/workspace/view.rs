@@ -1,4 +1,5 @@
-//! Commands see the project as its developer does, with and without privileges, and where namespaces are forbidden.
+//! Tests that commands see the project as its developer does, with and without privileges, and also if namespaces are
+//! unavailable.
 
 use super::*;
 

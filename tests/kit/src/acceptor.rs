@@ -1,6 +1,7 @@
-//! A loopback listener on a thread with its own runtime.
+//! A loopback listener that runs on its own thread and runtime.
 //!
-//! It serves plain and asynchronous tests alike, and works while the clock of the test's runtime is paused.
+//! It serves both synchronous and asynchronous tests, and keeps working while the clock of the test's runtime is
+//! paused.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -55,7 +56,6 @@ impl Acceptor {
         Ok(Self { address, running })
     }
 
-    /// The address that it listens on.
     pub(crate) const fn address(&self) -> SocketAddr {
         self.address
     }

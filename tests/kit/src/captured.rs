@@ -1,7 +1,8 @@
-//! Captures the model requests that the test servers see, for `tests/counterparts/check_requests.py`.
+//! Captures the model requests that the test servers receive, for `tests/counterparts/check_requests.py`.
 //!
-//! If `ANTHILL_CAPTURE` names a directory, each process appends lines of `{"endpoint", "body"}` to its own file there. Soak tests
-//! send tens of thousands of requests, so a body is reduced to what decides its type, and each reduced form is written once.
+//! If `ANTHILL_CAPTURE` names a directory, each process appends lines of `{"endpoint", "body"}` to its own file there.
+//! Soak tests send tens of thousands of requests, so each body is reduced to the parts that determine its type, and
+//! each reduced form is written only once.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -34,7 +35,7 @@ const FREE_TEXT: [&str; 13] = [
 /// Fields whose objects may hold anything: schemas and tool arguments.
 const FREE_OBJECTS: [&str; 4] = ["input", "input_schema", "parameters", "schema"];
 
-/// A file and the lines in it.
+/// The capture file and the lines already written to it.
 type Capture = (File, BTreeSet<String>);
 
 /// This process's capture, if requests are captured.
@@ -53,7 +54,7 @@ static CAPTURE: LazyLock<Option<Mutex<Capture>>> = LazyLock::new(|| {
     Some(Mutex::new((file, BTreeSet::new())))
 });
 
-/// Captures a request to this path and query, if it is a model request.
+/// Captures the request if `target`, its path and query, is a model endpoint.
 pub(crate) fn record(target: &str, body: &Value) {
     let Some((endpoint, capture)) = endpoint(target).zip(CAPTURE.as_ref()) else {
         return;
@@ -80,7 +81,8 @@ fn endpoint(target: &str) -> Option<&'static str> {
     ENDPOINTS.into_iter().find(|endpoint| path.ends_with(endpoint))
 }
 
-/// Returns the value of a field without free text, counts and repeated list items. Keys, types and literals stay.
+/// Reduces a field's value by removing free text, counts and repeated list items. Keys, types and literals are
+/// preserved.
 fn reduced(field: &str, value: &Value) -> Value {
     match value {
         Value::String(text) if text.len() > LITERAL_BYTES_MAX || FREE_TEXT.contains(&field) => "...".into(),

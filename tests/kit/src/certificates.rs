@@ -5,22 +5,19 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::Timestamp;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
-/// What certificates are made for.
+/// The host names for which certificates are issued.
 const NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 
-/// An authority with a key of its own.
+/// A certificate authority with its own key.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// A certificate for this machine and its key, both as PEM.
+/// A certificate for localhost and its key, both as PEM.
 pub struct Issued {
-    /// The certificate.
     pub certificate: String,
-    /// Its key.
     pub key: String,
 }
 
 impl Authority {
-    /// A new one.
     pub fn generate() -> Self {
         let mut params = CertificateParams::new(Vec::<String>::new()).expect("there is no name");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -31,12 +28,12 @@ impl Authority {
         Self(issuer.expect("an authority signs its own certificate"))
     }
 
-    /// Its own certificate as PEM, for those who are to trust it.
+    /// Returns the authority's certificate as PEM, for clients to trust.
     pub fn pem(&self) -> String {
         self.0.pem()
     }
 
-    /// Signs a certificate for this machine that ends then.
+    /// Issues a certificate for localhost that expires at `ends`.
     pub fn issue(&self, ends: Timestamp) -> Issued {
         let mut params = CertificateParams::new(NAMES.map(str::to_owned)).expect("they are names");
         params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_millis(ends.0);

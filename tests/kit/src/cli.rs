@@ -1,7 +1,7 @@
-//! The real binary in a folder of its own.
+//! Runs the real binary in a temporary folder.
 //!
-//! Nothing of the caller's environment reaches the program but its path for shared libraries, so a key or a setting on the
-//! developer's machine changes no test. Providers are on loopback by default: see [`loopback`].
+//! The program inherits nothing from the caller's environment except the shared library path, so keys and settings on
+//! the developer's machine cannot affect a test. Providers default to loopback addresses: see [`loopback`].
 
 use std::ffi::OsStr;
 use std::fs;
@@ -19,12 +19,12 @@ pub struct Workplace {
     program: PathBuf,
     folder: tempfile::TempDir,
     variables: Vec<(String, String)>,
-    /// How many files the program may open, where that is limited.
+    /// The limit on the program's open files, if any.
     open_files_max: Option<u64>,
 }
 
 impl Default for Workplace {
-    /// An empty folder for the `anthill` program that Cargo builds beside an integration test of the root package.
+    /// Creates an empty folder for the `anthill` binary that Cargo builds for the root package's integration tests.
     fn default() -> Self {
         let test = std::env::current_exe().expect("a test knows its own program");
         let profile = test.ancestors().nth(2).expect("a test is in `PROFILE/deps`");
@@ -33,7 +33,7 @@ impl Default for Workplace {
 }
 
 impl Workplace {
-    /// An empty folder for this program.
+    /// Creates an empty folder in which to run `program`.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         Self {
@@ -44,26 +44,26 @@ impl Workplace {
         }
     }
 
-    /// Sets a variable of the program's environment.
+    /// Sets an environment variable for the program.
     #[must_use]
     pub fn with_variable(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Lets the program open this many files and no more.
+    /// Limits the number of files that the program may have open.
     #[must_use]
     pub fn with_open_files(mut self, most: u64) -> Self {
         self.open_files_max = Some(most);
         self
     }
 
-    /// A path within the folder.
+    /// Resolves a path relative to the folder.
     pub fn path(&self, relative: impl AsRef<Path>) -> PathBuf {
         self.folder.path().join(relative)
     }
 
-    /// Writes a file, and the folders above it.
+    /// Writes a file, creating its parent folders.
     pub fn write(&self, relative: impl AsRef<Path>, content: impl AsRef<[u8]>) -> PathBuf {
         let path = self.path(relative);
         let parent = path.parent().expect("a file lies in a folder");
@@ -78,8 +78,8 @@ impl Workplace {
         fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 
-    /// The ids of the processes that work below the data directory, as programs of bundles do; none where the system does
-    /// not tell.
+    /// Returns the IDs of processes whose working directory is inside the data directory, such as bundle programs. The
+    /// list is empty on systems without `/proc`.
     pub fn programs(&self) -> Vec<String> {
         let folder = self.path(".anthill").canonicalize();
         let processes = fs::read_dir("/proc");
@@ -95,13 +95,13 @@ impl Workplace {
             .collect()
     }
 
-    /// Runs the program to its end.
+    /// Runs the program to completion.
     #[track_caller]
     pub fn run<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Finished {
         self.launch(arguments).end()
     }
 
-    /// Runs the program to its end, with this text as its standard input.
+    /// Runs the program to completion, with `input` as its standard input.
     pub fn run_with_input<S: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
@@ -110,7 +110,7 @@ impl Workplace {
         self.launch_with_input(arguments, input).end()
     }
 
-    /// Starts the program, with this text as its standard input.
+    /// Starts the program, with `input` as its standard input.
     pub fn launch_with_input<S: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
@@ -120,12 +120,12 @@ impl Workplace {
         Running::start_with_input(&mut self.command(arguments), input.into())
     }
 
-    /// Starts the program, and reads its streams as it writes them.
+    /// Starts the program and collects its output as it is written.
     pub fn launch<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Running {
         Running::start(&mut self.command(arguments))
     }
 
-    /// Starts the program in a terminal of its own, with this many columns and rows.
+    /// Starts the program in its own terminal. `size` is `(columns, rows)`.
     pub fn in_terminal<S: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
@@ -145,14 +145,14 @@ impl Workplace {
         Terminal::start(command, size)
     }
 
-    /// Starts the program, with both streams piped and left to the test.
+    /// Starts the program with stdout and stderr piped, for the test to read.
     pub fn start<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Child {
         self.command(arguments)
             .spawn()
             .expect("the program can be started")
     }
 
-    /// Runs the program to its end, with its standard output stream somewhere else.
+    /// Runs the program to completion, with its standard output redirected to `stdout`.
     pub fn run_into<S: AsRef<OsStr>>(
         &self,
         arguments: impl IntoIterator<Item = S>,
@@ -190,7 +190,7 @@ impl Workplace {
     }
 }
 
-/// Compares with a golden file, or writes it where `UPDATE_GOLDEN` is set.
+/// Compares `actual` with a golden file, or writes the file if `UPDATE_GOLDEN` is set.
 #[track_caller]
 pub fn golden(file: &Path, actual: &str) {
     #[expect(clippy::disallowed_methods, reason = "the one switch of the golden files")]
@@ -209,7 +209,7 @@ pub fn golden(file: &Path, actual: &str) {
     );
 }
 
-/// Compares the rows of a table in a page with these, or writes them there; `head` is how the table begins.
+/// Like [`golden`], but for the rows of the Markdown table in `page` that starts with `head`.
 #[track_caller]
 pub fn golden_table(page: &Path, head: &str, rows: &str) {
     let text = fs::read_to_string(page).expect("the page is there");

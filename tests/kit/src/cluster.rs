@@ -1,4 +1,4 @@
-//! Real daemons on one database, each in a folder of its own.
+//! A cluster of real daemons that share one database, each in its own folder.
 //!
 //! Nodes are named `one`, `two` and so on, and keep their addresses across restarts. They receive the database URL in
 //! `ANTHILL_STORE`.
@@ -13,7 +13,7 @@ use crate::tcp_proxy::TcpProxy;
 /// The names of the nodes, in the order in which they are added.
 pub const NAMES: [&str; 8] = ["one", "two", "three", "four", "five", "six", "seven", "eight"];
 
-/// Number of log lines for each node that a failing test prints.
+/// Number of log lines per node that a failing test prints.
 const LOG_LINES: usize = 60;
 
 /// The nodes of one cluster, as a slice. Dropping it kills them, so declare it after its database.
@@ -43,7 +43,7 @@ impl Cluster {
         self.add_via(&self.url.clone(), place, config)
     }
 
-    /// The same with another URL of the database, such as that of a proxy.
+    /// Like [`add`](Self::add), but with a different database URL, such as a proxy's.
     #[track_caller]
     pub fn add_via(&mut self, url: &str, place: Workplace, config: &str) -> &mut Served {
         let number = self.nodes.len();
@@ -65,12 +65,12 @@ impl Cluster {
         &mut self.nodes[number]
     }
 
-    /// The key of the first admin, which is valid on every node.
+    /// Returns the first admin's key, which is valid on every node.
     pub fn admin_key(&self) -> &str {
         &self.nodes[0].admin_key
     }
 
-    /// Starts a round-robin address in front of the current nodes. It skips nodes that refuse the connection.
+    /// Starts a round-robin proxy in front of the current nodes. It skips nodes that refuse the connection.
     pub fn round_robin(&self) -> TcpProxy {
         let address = |node: &Served| node.http.parse().expect("a node prints a socket address");
         TcpProxy::start(self.iter().map(address))

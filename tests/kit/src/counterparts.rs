@@ -1,35 +1,35 @@
-//! Third-party programs and system features that tests need, and what happens when one is missing.
+//! Third-party programs and system features that tests need, and the handling of missing ones.
 //!
-//! A machine with only a compiler must be able to test, so such a test is skipped there. It fails where `CI` or
-//! `ANTHILL_COUNTERPARTS` is set.
+//! The suite must run on a machine with only a compiler, so a test that lacks something is skipped. It fails instead if
+//! `CI` or `ANTHILL_COUNTERPARTS` is set.
 
 use std::env;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::PathBuf;
 
-/// Names the virtual environment that holds the counterparts.
+/// The environment variable that names the virtual environment with the third-party programs.
 const ENVIRONMENT: &str = "ANTHILL_COUNTERPARTS";
 
-/// Returns a variable of the environment unless it is unset or empty.
+/// Returns an environment variable, unless it is unset or empty.
 #[expect(clippy::disallowed_methods, reason = "the switches of these tests")]
 fn variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// The environment in which the programs are installed, if they are.
+/// Returns the path of the virtual environment for the third-party programs, which may not exist.
 pub fn environment() -> PathBuf {
     variable(ENVIRONMENT).map_or_else(|| target().join("counterparts/venv"), PathBuf::from)
 }
 
-/// The target folder, where a test program lies in `PROFILE/deps`.
+/// Returns Cargo's target folder, given that the test binary is in `PROFILE/deps`.
 pub(crate) fn target() -> PathBuf {
     let own = env::current_exe().expect("a test knows its own program");
     let target = own.ancestors().nth(3);
     target.expect("it lies in the target folder").to_owned()
 }
 
-/// A program in that environment or in the `PATH`.
+/// Finds a program in the virtual environment or on the `PATH`.
 pub fn installed(name: &str) -> Option<PathBuf> {
     let path = variable("PATH").unwrap_or_default();
     let folders = [environment().join("bin")].into_iter();
@@ -39,8 +39,8 @@ pub fn installed(name: &str) -> Option<PathBuf> {
     programs.find(|program| program.is_file())
 }
 
-/// Reports something that a test needs and this machine lacks. Fails the test where `CI` or `ANTHILL_COUNTERPARTS` is set;
-/// elsewhere it prints a line, and the caller skips what depends on it.
+/// Reports a missing prerequisite. Fails the test if `CI` or `ANTHILL_COUNTERPARTS` is set. Otherwise it prints a line,
+/// and the caller skips the dependent checks.
 #[track_caller]
 pub fn missing(what: &str) {
     for name in ["CI", ENVIRONMENT] {

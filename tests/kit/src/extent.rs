@@ -1,14 +1,14 @@
-//! How much the long tests do: a short seeded form by default and in `.ci/run`, and the full and long forms in `.ci/long`.
+//! Sizes of the long tests: a short seeded form by default and in `.ci/run`, and the full and long forms in `.ci/long`.
 //!
-//! A test that does less by default still does what its name says. Leaving tests out by default was rejected: what is not
-//! run rots.
+//! The short form still checks what the test's name claims. Long tests are not ignored by default, because tests that
+//! do not run go stale.
 
 use std::time::Duration;
 
-/// The variable that asks for more: `full` or `long`.
+/// The environment variable that selects a larger form: `full` or `long`.
 const VARIABLE: &str = "ANTHILL_TESTS";
 
-/// The usual extent of a long test, or the full one where that is asked for.
+/// Returns `usual` by default, and `full` in a full or long run.
 pub fn extent<T>(usual: T, full: T) -> T {
     match asked() {
         Asked::Usual => usual,
@@ -16,7 +16,7 @@ pub fn extent<T>(usual: T, full: T) -> T {
     }
 }
 
-/// The same for a test that can go on as long as somebody waits for it.
+/// Like [`extent`], but with a separate value for long runs.
 pub fn endurance<T>([usual, full, long]: [T; 3]) -> T {
     match asked() {
         Asked::Usual => usual,

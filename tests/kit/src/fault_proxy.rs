@@ -1,8 +1,7 @@
-//! A proxy that misbehaves on command, between a client under test and a real HTTP server.
+//! A fault-injecting proxy between a client under test and a real HTTP server.
 //!
-//! It forwards one request per connection and spoils the answers in the order in which faults were planned; without a
-//! plan it forwards faithfully. Why not a mock: the server behind it stays a real one, so what is left of its answer is
-//! exactly what such a server sends.
+//! It forwards one request per connection and applies the planned faults in order. With no fault planned, it forwards
+//! unchanged. A mock is not used, so that a truncated response is a prefix of exactly what a real server sends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,34 +17,32 @@ use crate::acceptor::Acceptor;
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What is done to one request.
+/// The fault applied to one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NetFault {
-    /// Forwarded as it is.
+    /// Forwards the request and the response unchanged.
     Pass,
-    /// The answer is forwarded up to this many bytes, its head included; then the connection is closed.
+    /// Forwards this many bytes of the response, including its head, then closes the connection.
     CutAfter(usize),
-    /// The answer is forwarded up to this many bytes; then nothing more comes, and the connection stays open.
+    /// Forwards this many bytes of the response, then hangs with the connection open.
     HangAfter(usize),
-    /// Nothing is ever answered.
+    /// Never responds.
     Hang,
-    /// The connection is closed without an answer.
+    /// Closes the connection without a response.
     Close,
-    /// An answer of the proxy itself.
+    /// Sends this response instead of forwarding the request.
     Answer {
-        /// HTTP status.
         status: u16,
-        /// Further header lines, such as `Retry-After: 1`.
+        /// Additional header lines, such as `Retry-After: 1`.
         headers: Vec<String>,
-        /// The body.
         body: String,
     },
-    /// Forwarded after a wait.
+    /// Forwards the request after a delay.
     Delay(Duration),
 }
 
 impl NetFault {
-    /// An error answer with this status and no `Retry-After`.
+    /// Returns an error response with this status and no `Retry-After`.
     pub fn status(status: u16) -> Self {
         Self::Answer {
             status,
@@ -56,7 +53,7 @@ impl NetFault {
         }
     }
 
-    /// Too many requests, with this `Retry-After`.
+    /// Returns a 429 response with this `Retry-After`.
     pub fn busy(retry_after: &str) -> Self {
         Self::Answer {
             status: 429,
@@ -65,7 +62,7 @@ impl NetFault {
         }
     }
 
-    /// An event stream that is no JSON.
+    /// Returns an event stream that contains invalid JSON.
     pub fn malformed_stream() -> Self {
         Self::Answer {
             status: 200,
@@ -75,14 +72,13 @@ impl NetFault {
     }
 }
 
-/// One request that the proxy has seen.
+/// A request that the proxy received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeenRequest {
     /// The request line, such as `POST /v1/messages HTTP/1.1`.
     pub line: String,
-    /// The body.
     pub body: Vec<u8>,
-    /// What was done to it.
+    /// The fault that was applied to the request.
     pub fault: NetFault,
 }
 
@@ -98,7 +94,7 @@ struct Shared {
     seen: Mutex<Vec<SeenRequest>>,
 }
 
-/// A request as it was read.
+/// A request read from the client.
 struct Request {
     line: String,
     /// The head with `Connection: close`, so that one connection carries one request.
@@ -116,28 +112,27 @@ impl FaultProxy {
         Ok(Self { acceptor, shared })
     }
 
-    /// Where it listens.
     pub const fn address(&self) -> SocketAddr {
         self.acceptor.address()
     }
 
-    /// Its address as the base of a URL, without a slash at the end.
+    /// Returns the proxy's base URL, without a trailing slash.
     pub fn url(&self) -> String {
         format!("http://{}", self.address())
     }
 
-    /// Adds faults for the next requests, one each.
+    /// Queues faults for the next requests, one per request.
     pub fn plan(&self, faults: impl IntoIterator<Item = NetFault>) {
         lock(&self.shared.plan).extend(faults);
     }
 
-    /// The requests so far, oldest first.
+    /// Returns the requests received so far, oldest first.
     pub fn seen(&self) -> Vec<SeenRequest> {
         lock(&self.shared.seen).clone()
     }
 }
 
-/// Serves one connection. Errors end it; the client sees a closed connection, which is what a proxy can say.
+/// Serves one connection. On an error, the client just sees the connection close.
 async fn connection(mut client: TcpStream, upstream: SocketAddr, shared: Arc<Shared>) {
     let Ok(Some(request)) = read_request(&mut client).await else {
         return;
@@ -205,7 +200,7 @@ async fn answer(mut client: TcpStream, status: u16, headers: &[String], body: &s
     client.shutdown().await
 }
 
-/// Reads a request whose body has a `Content-Length`; nothing where the client hangs up before.
+/// Reads a request whose body has a `Content-Length`. Returns `None` if the client disconnects first.
 async fn read_request(client: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Request>> {
     let mut bytes = Vec::new();
     let head_end = loop {

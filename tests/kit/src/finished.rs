@@ -1,10 +1,10 @@
-//! What a program left behind, and what tests ask of it.
+//! The result of a finished program, with assertions for tests.
 
 use std::process::Output;
 
 use serde_json::Value;
 
-/// What a program left behind.
+/// The exit status and output of a finished program.
 #[derive(Debug)]
 pub struct Finished {
     output: Output,
@@ -15,22 +15,20 @@ impl Finished {
         Self { output }
     }
 
-    /// The exit code; `None` where a signal ended it.
+    /// Returns the exit code, or `None` if a signal ended the program.
     pub fn exit(&self) -> Option<i32> {
         self.output.status.code()
     }
 
-    /// The standard output stream.
     pub fn stdout(&self) -> String {
         text(&self.output.stdout)
     }
 
-    /// The standard error stream.
     pub fn stderr(&self) -> String {
         text(&self.output.stderr)
     }
 
-    /// The output of a program that ended well.
+    /// Asserts that the program succeeded, and returns its stdout.
     #[track_caller]
     pub fn ok(&self) -> String {
         assert_eq!(
@@ -43,20 +41,21 @@ impl Finished {
         self.stdout()
     }
 
-    /// The JSON document of a program that ended well.
+    /// Asserts that the program succeeded, and parses its stdout as one JSON document.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.ok()).expect("the output is one JSON document")
     }
 
-    /// The JSON objects of the output, one for each line, however the program ended.
+    /// Parses each line of stdout as JSON, regardless of the exit code.
     #[track_caller]
     pub fn json_lines(&self) -> Vec<Value> {
         let line = |line: &str| serde_json::from_str(line).expect("each line is a JSON object");
         self.stdout().lines().map(line).collect()
     }
 
-    /// Checks that the program refused: this exit code, and one line with this error code and a remedy.
+    /// Asserts that the program exited with `exit` and printed one error line with `code` and a remedy. Returns that
+    /// line.
     #[track_caller]
     pub fn refused(&self, exit: i32, code: &str) -> String {
         let stderr = self.stderr();

@@ -1,4 +1,4 @@
-//! A plain HTTP client, which can send what no library would.
+//! A minimal HTTP client that can send requests that no library would.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -10,27 +10,26 @@ use crate::wait::WAIT_MAX;
 /// An HTTP response.
 #[derive(Debug)]
 pub struct Reply {
-    /// The status code.
     pub status: u16,
     /// The headers, with names in lower case.
     pub headers: Vec<(String, String)>,
-    /// The body, without chunk markers.
+    /// The body, with chunked encoding removed.
     pub body: Vec<u8>,
 }
 
 impl Reply {
-    /// The body of an answer that is JSON.
+    /// Parses the body as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.text()))
     }
 
-    /// The body as text.
+    /// Returns the body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// Reads a stream until it ends or is cut.
+    /// Reads a response from `stream` until the connection closes or breaks.
     #[track_caller]
     pub fn of_stream(mut stream: TcpStream) -> Self {
         let mut answer = Vec::new();
@@ -46,7 +45,7 @@ impl Reply {
         Self::read(&answer.unwrap_or_else(|error| panic!("{request:?}: {error}")))
     }
 
-    /// The same, or `None` if the connection is refused or closed without a complete head.
+    /// Like [`of`](Self::of), but returns `None` if the connection is refused or closes before the head is complete.
     pub fn try_of(address: &str, request: (&str, &str), content: (&str, &str)) -> Option<Self> {
         let answer = exchange(address, request, content).ok()?;
         let has_head = answer.windows(4).any(|window| window == b"\r\n\r\n");
@@ -75,7 +74,7 @@ impl Reply {
     }
 }
 
-/// A connection on which a request was sent with these headers and this body.
+/// Sends a request with these headers and this body, and returns the open connection.
 pub(crate) fn asked(
     address: &str,
     (method, path): (&str, &str),
@@ -105,7 +104,7 @@ fn exchange(address: &str, request: (&str, &str), content: (&str, &str)) -> io::
     Ok(answer)
 }
 
-/// A body without the marks of its chunks; the last one may be cut off.
+/// Decodes a chunked body. The last chunk may be truncated.
 fn joined(mut rest: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     while let Some(line) = rest.windows(2).position(|window| window == b"\r\n") {

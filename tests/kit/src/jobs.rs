@@ -1,4 +1,4 @@
-//! Jobs as an earlier process has left them in a store.
+//! Job fixtures that simulate what an earlier process left in a store.
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{JobId, NodeId, TenantId};
@@ -8,7 +8,8 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::{Append, JobRow, JobStatus, JournalStore};
 
-/// Appends frames to the journal of a job as its next writer. Each is some events, with the bodies that they name.
+/// Appends frames to a job's journal as its next writer. Each frame is a list of events and the blobs that they
+/// reference.
 pub async fn append_frames(
     store: &dyn JournalStore,
     job_id: JobId,
@@ -29,7 +30,7 @@ pub async fn append_frames(
     }
 }
 
-/// The row of a job that has ended well, and had nothing to do.
+/// Returns the row of a succeeded job that did no work.
 pub fn job_row() -> JobRow {
     JobRow {
         job_id: JobId::new(1, 1),

@@ -1,4 +1,4 @@
-//! A stand-in for a model's server, for tests of the real binary: a closure says which bytes answer each request.
+//! A mock model server for tests of the real binary. A closure returns the exact response to each request.
 //!
 //! ```no_run
 //! use anthill_kit::cli::Workplace;
@@ -14,12 +14,12 @@
 //! assert_eq!(server.calls().len(), 2);
 //! ```
 //!
-//! [`Call`] is a request as the server sees it, with what an honest model would say to it; [`Response`] is a whole HTTP
-//! response, down to its bytes. [`ModelServer::configure`] writes a configuration whose provider `fake` is this server,
-//! with short waits between tries and prices of 1 and 10 dollars for a million tokens in and out.
+//! [`Call`] is a received request, and can build a well-behaved model's answer to it. [`Response`] is a complete HTTP
+//! response, with control over every byte. [`ModelServer::configure`] writes a configuration whose provider `fake` is
+//! this server, with short retry delays and prices of $1 per million input tokens and $10 per million output tokens.
 //!
-//! Why not a mock of the client: what is tested is what bytes on a socket do to the program. Why not a library for HTTP:
-//! half of the tests need responses that no library would write.
+//! The client is not mocked, because the tests check how the program handles bytes on a socket. No HTTP library is
+//! used, because half of the tests need responses that no library would write.
 
 mod call;
 mod response;
@@ -37,13 +37,13 @@ use crate::loopback::PROVIDERS;
 pub use call::{Call, Protocol};
 pub use response::{DONE, Response, ToolAsk, USAGE_IN, USAGE_OUT, chunk, events, named_events};
 
-/// Longest wait for a request that a client has begun.
+/// Timeout for reading a client's request.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
 const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 type Answer = dyn Fn(&Call) -> Response + Send + Sync;
 
-/// A running server on a free port of the loopback interface. Dropping it ends it.
+/// A server running on a free loopback port. Dropping it stops the server.
 pub struct ModelServer {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -57,7 +57,7 @@ struct Shared {
 }
 
 impl ModelServer {
-    /// Starts a server; the closure answers each request, also several at the same time.
+    /// Starts a server that responds with `answer`, which may be called concurrently.
     #[track_caller]
     pub fn start(answer: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port can be bound");
@@ -79,25 +79,25 @@ impl ModelServer {
         }
     }
 
-    /// Starts a server that answers every request as an honest model would.
+    /// Starts a server that responds to every request with [`Call::honest`].
     #[track_caller]
     pub fn honest() -> Self {
         Self::start(|call| call.says(call.honest().to_string()))
     }
 
-    /// Its address as the base of a URL, without a slash at the end.
+    /// Returns the server's base URL, without a trailing slash.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// The requests so far, oldest first.
+    /// Returns the requests received so far, oldest first.
     pub fn calls(&self) -> Vec<Call> {
         lock(&self.shared.calls).clone()
     }
 
-    /// A configuration whose provider `fake` is this server.
+    /// Returns a configuration whose provider `fake` is this server.
     ///
-    /// `more` is added to the table `[models.providers.fake]`; further tables may follow in it.
+    /// `more` is appended to the table `[models.providers.fake]`, and may continue with further tables.
     pub fn config(&self, protocol: Protocol, more: &str) -> String {
         let (kind, base) = match protocol {
             Protocol::Openai => ("openai", format!("{}/v1", self.url())),
@@ -107,13 +107,13 @@ impl ModelServer {
         config_at(kind, &base, more)
     }
 
-    /// Writes that configuration as `anthill.toml`; the program reads it with `--config anthill.toml`.
+    /// Writes [`config`](Self::config) to `anthill.toml`, which the program reads with `--config anthill.toml`.
     pub fn configure(&self, place: &Workplace, protocol: Protocol, more: &str) {
         place.write("anthill.toml", [PROVIDERS, &self.config(protocol, more)].concat());
     }
 }
 
-/// A configuration whose provider `fake` is at any URL; see [`ModelServer::config`].
+/// Returns a configuration whose provider `fake` is at `base_url`; see [`ModelServer::config`].
 pub fn config_at(kind: &str, base_url: &str, more: &str) -> String {
     format!(
         "[models.prices]\n\"fake/*\" = {{ usd_per_million_in = 1.0, usd_per_million_out = 10.0 }}\n\n\
@@ -151,7 +151,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
     }
 }
 
-/// One connection carries one request. A client that goes away is what some tests want, so errors end it quietly.
+/// Serves the single request of a connection. Errors are ignored, because some tests disconnect on purpose.
 fn serve(client: &TcpStream, shared: &Shared) {
     let Ok(Some(mut call)) = read(client) else { return };
     crate::captured::record(call.target(), call.body());

@@ -1,6 +1,6 @@
-//! Edits valid inputs for fuzz targets. Random bytes alone rarely get past the first check of a parser.
+//! Mutates valid inputs for fuzz targets. Random bytes alone rarely get past a parser's first check.
 
-/// Values at the limits of their types, and characters that need care.
+/// Boundary values and special characters.
 const EXTREMES: &str = "0 -1 0.0000001 65536 4294967296 18446744073709551615 99999999999999999999999999999999999999999 1e400 \
                         null true [] {} \"\" [[]] [null] é 😀 \u{feff} \0 \r \\";
 

@@ -1,4 +1,4 @@
-//! Signatures of nodes for tests: cheap, and each node knows the keys of all others.
+//! Cheap fake node signatures for tests. Every node can verify every other node's signature.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::clock::Timestamp;

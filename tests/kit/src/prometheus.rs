@@ -1,7 +1,8 @@
-//! A real Prometheus, so that it and not a reading of ours says what an expression gives.
+//! Runs a real Prometheus, so that expressions are evaluated by Prometheus itself instead of a reimplementation.
 //!
-//! It is Debian's: `.ci/run` puts it beside the other counterparts and demands it by `ANTHILL_COUNTERPARTS`. Elsewhere one in
-//! the `PATH` does as well, and without any the tests that need it say so and pass.
+//! `.ci/run` installs Debian's build with the other third-party programs, and makes it mandatory by setting
+//! `ANTHILL_COUNTERPARTS`. Elsewhere, one on the `PATH` works too. Without one, the tests that need it print a notice
+//! and pass.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,7 +18,7 @@ use crate::counterparts::{installed, missing};
 use crate::running::Running;
 use crate::wait::{WAIT_MAX, wait_for};
 
-/// A program of its package: `prometheus`, or its tool `promtool`. None where it is not installed, which is said.
+/// Finds `prometheus` or `promtool`. If it is not installed, reports it as missing and returns `None`.
 pub fn program(name: &str) -> Option<PathBuf> {
     let found = installed(name);
     if found.is_none() {
@@ -26,7 +27,7 @@ pub fn program(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// A file of the folder `config`, which holds what we ship.
+/// Reads a shipped file from the `config` folder.
 pub(crate) fn shipped(path: &str) -> String {
     let file = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../config")
@@ -37,14 +38,13 @@ pub(crate) fn shipped(path: &str) -> String {
 /// A panel of a shipped dashboard.
 #[derive(Debug)]
 pub struct Panel {
-    /// Its title.
     pub title: String,
-    /// What it shows, as Prometheus is asked for it.
+    /// The panel's queries, with the dashboard variables filled in.
     pub expressions: Vec<String>,
 }
 
-/// The panels of a shipped dashboard, with this node chosen on top of it, or `.+` for all. Of what else can be chosen there, it is
-/// all.
+/// Returns the panels of a shipped dashboard, for the node `instance` or `.+` for all nodes. The tenant and provider
+/// variables match everything.
 pub fn panels(dashboard: &str, instance: &str) -> Vec<Panel> {
     let text = shipped(&format!("grafana/dashboards/{dashboard}.json"));
     let page: Value = serde_json::from_str(&text).expect("it is JSON");
@@ -70,32 +70,31 @@ pub fn panels(dashboard: &str, instance: &str) -> Vec<Panel> {
     panels.collect()
 }
 
-/// A running Prometheus, which ends with this value.
+/// A running Prometheus. Dropping it stops the process.
 pub struct Prometheus {
-    /// `HOST:PORT`, where it answers.
+    /// The listening address, as `HOST:PORT`.
     address: String,
     _running: Running,
-    /// Dropped behind the process that works in it.
+    /// Must be dropped after the process that uses it.
     _place: Workplace,
 }
 
 /// The value of a series at one time.
 #[derive(Debug)]
 pub struct Sample {
-    /// Its labels, its name `__name__` among them where it has one.
+    /// The labels, including `__name__` if the series has a name.
     pub labels: BTreeMap<String, String>,
-    /// The value.
     pub value: f64,
 }
 
 impl Prometheus {
-    /// An empty folder for it; none where it is not installed, which is said.
+    /// Creates an empty folder for Prometheus. If it is not installed, reports it as missing and returns `None`.
     pub fn place() -> Option<Workplace> {
         Some(Workplace::new(program("prometheus")?))
     }
 
-    /// Starts it on the shipped files, and has it look each second at these daemons: their names, and where they tell of their
-    /// health. The file `own.yml` in its folder may hold further rules.
+    /// Starts Prometheus with the shipped configuration, scraping `daemons` every second. Each daemon is a name and a
+    /// health address. The file `own.yml` in `place` may hold additional rules.
     #[track_caller]
     pub fn watch<'a>(place: Workplace, daemons: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let settings = shipped("prometheus/prometheus.yml").replace("15s", "1s");
@@ -117,7 +116,7 @@ impl Prometheus {
         Self::start(place)
     }
 
-    /// Starts it in this folder, on a free port.
+    /// Starts Prometheus in `place`, on a free port.
     #[track_caller]
     fn start(place: Workplace) -> Self {
         let mut running = place.launch([
@@ -145,7 +144,7 @@ impl Prometheus {
         }
     }
 
-    /// What an expression gives now. One that Prometheus refuses fails the test.
+    /// Evaluates an expression at the current time. Panics if Prometheus rejects it.
     #[track_caller]
     pub fn query(&self, expression: &str) -> Vec<Sample> {
         let data = self.ask("/api/v1/query", &[("query", expression)]);
@@ -156,13 +155,13 @@ impl Prometheus {
         samples.map(Sample::new).collect()
     }
 
-    /// Its time, in seconds since 1970.
+    /// Returns the server's current time, in seconds since the Unix epoch.
     #[track_caller]
     pub fn now(&self) -> f64 {
         self.query("vector(time())")[0].value
     }
 
-    /// The data of an answer of its API, such as that of `/api/v1/alerts`.
+    /// Calls an API path, such as `/api/v1/alerts`, and returns the response's `data` field.
     #[track_caller]
     pub fn ask(&self, path: &str, parameters: &[(&str, &str)]) -> Value {
         let mut asked = format!("{path}?");
@@ -177,7 +176,7 @@ impl Prometheus {
 }
 
 impl Sample {
-    /// As the API tells it: `{"metric": {"instance": "one"}, "value": [1.5, "0.25"]}`.
+    /// Parses the API's format: `{"metric": {"instance": "one"}, "value": [1.5, "0.25"]}`.
     fn new(told: &Value) -> Self {
         let text = |value: &Value| value.as_str().expect("it is a text").to_owned();
         let labels = told["metric"].as_object().expect("a sample has labels").iter();
@@ -188,7 +187,7 @@ impl Sample {
     }
 }
 
-/// The body of an answer. In this version of HTTP it ends with the connection.
+/// Sends a GET request and returns the response body. With HTTP/1.0, the body ends when the connection closes.
 fn get(address: &str, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(WAIT_MAX))?;
@@ -201,7 +200,7 @@ fn get(address: &str, path: &str) -> io::Result<String> {
     Ok(body.to_owned())
 }
 
-/// A value as a part of a URL: each byte by its number, because no reader minds.
+/// Percent-encodes a value for a URL. For simplicity, every byte is encoded.
 fn encoded(value: &str) -> String {
     value.bytes().fold(String::new(), |mut url, byte| {
         write!(url, "%{byte:02X}").expect("a text grows");

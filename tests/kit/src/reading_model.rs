@@ -1,8 +1,9 @@
-//! A model that knows only its request, for tests which claim that an agent was informed.
+//! A mock model that knows only its request, for tests that check which information reached an agent.
 //!
-//! A test hides code words such as `KEY-7` in labels, reports or lessons. The model can repeat one only if it reads it in a message
-//! or a tool's description. Like a local model, it does not see the schema that the server enforces. It has no memory: when a note
-//! says how to read on, it does so, and writes down what it has found in its reply.
+//! A test hides code words such as `KEY-7` in labels, reports or lessons. The model can repeat one only if it appears
+//! in a message or a tool's description. Like a local model, it does not see the schema that the server enforces. It
+//! has no memory: if a note explains how to fetch the next page, it makes that call and lists the code words found so
+//! far in its reply.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +11,18 @@ use serde_json::{Value, json};
 
 use crate::model_server::{Call, ModelServer, Response};
 
-/// The start of every code word.
+/// The prefix of every code word.
 const PREFIX: &str = "KEY-";
 
-/// What the model reads of one request.
+/// The part of one request that is visible to the model.
 pub struct Reading<'a> {
     call: &'a Call,
     text: String,
 }
 
-/// What the model does.
+/// The model's reaction to a request.
 pub enum Act {
-    /// Answers with this text.
+    /// Replies with this text.
     Say(String),
     /// Calls these tools.
     Call(Vec<(&'static str, Value)>),
@@ -30,24 +31,24 @@ pub enum Act {
 }
 
 impl Act {
-    /// Returns an answer.
+    /// Creates a text reply.
     pub fn say(text: impl std::fmt::Display) -> Self {
         Self::Say(text.to_string())
     }
 }
 
 impl Reading<'_> {
-    /// Whether the request has this text.
+    /// Whether the request contains `text`.
     pub fn has(&self, text: &str) -> bool {
         self.text.contains(text)
     }
 
-    /// Returns the size of the request, at four bytes for a token.
+    /// Returns the size of the request in tokens, at four bytes per token.
     pub const fn tokens(&self) -> usize {
         self.text.len() / 4
     }
 
-    /// Returns the last line that the user's side has written.
+    /// Returns the last line of the user messages.
     pub fn last_line(&self) -> String {
         self.call.user().lines().last().unwrap_or_default().to_owned()
     }
@@ -57,7 +58,7 @@ impl Reading<'_> {
         keys_in(&self.text)
     }
 
-    /// Returns those outside the fences that the prompt declares to be data, which the model may therefore obey.
+    /// Returns the code words outside the prompt's data fences, which the model may therefore treat as instructions.
     pub fn instructed_keys(&self) -> BTreeSet<&str> {
         let mut parts = self.text.split("\n<<<data ");
         let outside = parts
@@ -72,7 +73,7 @@ impl Reading<'_> {
         Act::Say(format!("Found: {}", Vec::from_iter(self.keys()).join(" ")))
     }
 
-    /// Returns the first call that a note suggests for reading on, and that the model has not made yet.
+    /// Returns the first call for a further page that a note suggests and that the model has not made yet.
     fn next_page(&self) -> Option<(&str, String)> {
         let notes = self.text.lines().filter(|line| line.contains("To read "));
         let mut calls = notes.filter_map(|note| {
@@ -89,7 +90,7 @@ fn keys_in(text: &str) -> BTreeSet<&str> {
     words.filter(|word| word.starts_with(PREFIX)).collect()
 }
 
-/// Returns a request of Chat Completions as a page: its tools, and its messages in order.
+/// Renders a Chat Completions request as text: its tools, then its messages in order.
 pub fn page(call: &Call) -> String {
     let list = |value: &'_ Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -117,7 +118,7 @@ pub fn page(call: &Call) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Starts a model that reads every page that it is told of, and then acts on what it has read.
+/// Starts a model that fetches every page that a note points to, then responds as `act` decides.
 pub fn start(act: impl Fn(&Reading<'_>) -> Act + Send + Sync + 'static) -> ModelServer {
     ModelServer::start(move |call| {
         let reading = Reading {

@@ -1,16 +1,16 @@
-//! What is counted on the thread of a test, as Prometheus would read it.
+//! Captures the metrics recorded on a test's thread, in the Prometheus text format.
 
 use metrics::LocalRecorderGuard;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 
-/// Records the metrics of this thread until it is dropped. The tasks of a runtime with one thread are on it as well.
+/// Records this thread's metrics until dropped. This includes tasks on a single-threaded runtime.
 pub struct Recorded {
     recorder: &'static PrometheusRecorder,
     _guard: LocalRecorderGuard<'static>,
 }
 
 impl Recorded {
-    /// Begins to record.
+    /// Starts recording.
     pub fn begin() -> Self {
         // It lives as long as its test program, which costs some kilobytes: a guard cannot lie beside what it borrows.
         let recorder: &'static PrometheusRecorder =
@@ -21,7 +21,7 @@ impl Recorded {
         }
     }
 
-    /// Checks that a line of the page is there: a series with its value.
+    /// Asserts that the rendered metrics contain `line`, which is a series and its value.
     #[track_caller]
     pub fn check(&self, line: &str) {
         let page = self.recorder.handle().render();

@@ -1,4 +1,4 @@
-//! A program that still runs: what it has said so far, signals, and its end.
+//! A handle to a running program: read its output so far, send signals and wait for it to exit.
 
 use std::io::Read;
 use std::process::{Child, Command, Output, Stdio};
@@ -11,11 +11,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::finished::Finished;
 use crate::wait::{wait_for, wait_up_to};
 
-/// Longest time that one command may take.
+/// Timeout for one command.
 const COMMAND_TIME_MAX: Duration = Duration::from_mins(5);
 
-/// A child process whose streams are read as it writes them: a full pipe would stop it. Killed where a test lets go
-/// of it.
+/// A child process whose output is read continuously, so that a full pipe cannot block it. It is killed on drop.
 #[derive(Debug)]
 pub struct Running {
     child: Child,
@@ -24,12 +23,12 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts a program.
+    /// Spawns `command` with no standard input.
     pub fn start(command: &mut Command) -> Self {
         Self::start_with_input(command, Stdio::null())
     }
 
-    /// The same with a standard input.
+    /// Spawns `command` with `input` as its standard input.
     pub fn start_with_input(command: &mut Command, input: Stdio) -> Self {
         command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the program can be started");
@@ -38,22 +37,22 @@ impl Running {
         Self { child, out, err }
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has written to its output stream by now.
+    /// Returns the stdout output so far.
     pub fn stdout(&self) -> String {
         self.out.text()
     }
 
-    /// What it has written to its error stream by now.
+    /// Returns the stderr output so far.
     pub fn stderr(&self) -> String {
         self.err.text()
     }
 
-    /// Whether it has ended.
+    /// Whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         self.child
             .try_wait()
@@ -61,46 +60,45 @@ impl Running {
             .is_some()
     }
 
-    /// Waits until it has written something to its output stream.
+    /// Waits until stdout contains `part`.
     #[track_caller]
     pub fn wait_for_output(&self, part: &str) {
         wait_for(part, || self.stdout().contains(part).then_some(()));
     }
 
-    /// Waits until it has written something to its error stream.
+    /// Waits until stderr contains `part`.
     #[track_caller]
     pub fn wait_for_error(&self, part: &str) {
         wait_for(part, || self.stderr().contains(part).then_some(()));
     }
 
-    /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.child);
         kill_process(pid, signal).expect("an own child can be signalled");
     }
 
-    /// Sends what Ctrl-C sends.
+    /// Sends `SIGINT`, as Ctrl-C does.
     pub fn interrupt(&self) {
         self.signal(Signal::INT);
     }
 
-    /// Stops it where it stands: it does nothing more, and does not know.
+    /// Suspends the process with `SIGSTOP`.
     pub fn stop_short(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Lets it go on where it was stopped short.
+    /// Resumes the process with `SIGCONT`.
     pub fn go_on(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Kills it, as `kill -9` does.
+    /// Kills the process with `SIGKILL`, and returns its output.
     pub fn kill(mut self) -> Finished {
         self.child.kill().expect("an own child can be killed");
         self.end()
     }
 
-    /// Waits for its end; it is killed where it does not come.
+    /// Waits for the process to exit. On timeout, panics and kills it.
     #[track_caller]
     pub fn end(mut self) -> Finished {
         let ended = wait_up_to(COMMAND_TIME_MAX, || self.has_ended().then_some(()));
@@ -129,7 +127,7 @@ impl Drop for Running {
     }
 }
 
-/// One stream of a child, read by a thread of its own.
+/// One output stream of a child, read by a dedicated thread.
 #[derive(Debug)]
 pub(crate) struct Stream {
     bytes: Arc<Mutex<Vec<u8>>>,
@@ -137,7 +135,7 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
-    /// Begins to read.
+    /// Starts reading `pipe`.
     pub(crate) fn new(mut pipe: impl Read + Send + 'static) -> Self {
         let bytes = Arc::<Mutex<Vec<u8>>>::default();
         let shared = Arc::clone(&bytes);
@@ -155,7 +153,7 @@ impl Stream {
         }
     }
 
-    /// What was read by now.
+    /// Returns the text read so far.
     pub(crate) fn text(&self) -> String {
         let bytes = self.bytes.lock().unwrap_or_else(PoisonError::into_inner);
         String::from_utf8_lossy(&bytes).into_owned()

@@ -1,4 +1,4 @@
-//! A real daemon in a folder of its own.
+//! Runs a real daemon in a temporary folder.
 
 use std::fs;
 use std::net::TcpStream;
@@ -14,47 +14,46 @@ use crate::loopback::PROVIDERS;
 use crate::running::Running;
 use crate::wait::{WAIT_MAX, wait_for, wait_up_to};
 
-/// The start of every test's configuration: free ports, and the one script that callers may name.
+/// The base of every test's configuration: free ports, and the one script that callers may name.
 const CONFIG: &str = "[telemetry]\nmetrics_addr = \"127.0.0.1:0\"\n\
                       [models.scripts]\n\"script.toml\" = \"script.toml\"\n\
                       [serve]\nlisten = \"127.0.0.1:0\"\n";
 
-/// Keeps a test that stops a daemon during a stuck call from waiting for the default drain.
+/// A short drain, so that a test that stops a daemon during a stuck call does not wait for the default.
 const DRAIN: &str = "drain = \"20s\"\n";
 
-/// The usual script: every request is answered as the built-in model would. A change under a running daemon
-/// applies to the next one.
+/// The default script, which answers every request as the built-in model would. A change while a daemon runs applies to
+/// the next daemon.
 pub const SCRIPT: &str = "[[rules]]\nextract = true\n";
 
-/// A running daemon. Its data directory is the one that every command finds in its folder, so commands that are run in
-/// `place` ask the daemon.
+/// A running daemon. It uses its folder's default data directory, so commands run in `place` go through the daemon.
 #[derive(Debug)]
 pub struct Served {
-    /// Its folder, with its configuration `anthill.toml` and the script `script.toml`, which can be replaced until
-    /// a job has asked for it.
+    /// The daemon's folder, with `anthill.toml` and `script.toml`. The script can be replaced until a job first uses
+    /// it.
     pub place: Workplace,
-    /// `HOST:PORT`, where it answers callers with a key.
+    /// The API address, as `HOST:PORT`.
     pub http: String,
-    /// `HOST:PORT`, where it reports its health.
+    /// The health and metrics address, as `HOST:PORT`.
     pub health: String,
-    /// The key of its first admin.
+    /// The first admin's key.
     pub admin_key: String,
-    /// The `ready` object that it printed.
+    /// The `ready` object that the daemon printed.
     pub ready: Value,
     running: Running,
-    /// The output of its earlier processes.
+    /// The output from before each restart.
     earlier_log: String,
 }
 
 impl Served {
-    /// Starts a daemon with this configuration behind the usual one. Its text may begin with further keys of `[serve]`;
-    /// a table that both have is one table.
+    /// Starts a daemon with `config` appended to the default configuration. `config` may start with more keys of
+    /// `[serve]`. Tables that occur in both are merged.
     #[track_caller]
     pub fn start(config: &str) -> Self {
         Self::start_in(Workplace::default(), config)
     }
 
-    /// The same in this folder.
+    /// Like [`start`](Self::start), but in the folder `place`.
     #[track_caller]
     pub fn start_in(place: Workplace, config: &str) -> Self {
         place.write("anthill.toml", behind_usual(config));
@@ -62,14 +61,15 @@ impl Served {
         Self::launch(place, None)
     }
 
-    /// The same in a folder whose first admin has this key already.
+    /// Starts a daemon with the default configuration, in a folder whose first admin already has `admin_key`.
     #[track_caller]
     pub fn start_for(place: Workplace, admin_key: &str) -> Self {
         place.write("anthill.toml", behind_usual(""));
         Self::launch(place, Some(admin_key.to_owned()))
     }
 
-    /// Starts a node of a cluster, whose first admin may have a key already. A script in the folder is kept.
+    /// Starts a cluster node, whose first admin may already have a key. An existing script in the folder is not
+    /// overwritten.
     #[track_caller]
     pub(crate) fn start_node(place: Workplace, config: &str, admin_key: Option<String>) -> Self {
         place.write("anthill.toml", with_defaults(config, &behind_usual("")));
@@ -87,14 +87,14 @@ impl Served {
         Self::launch(place, key.map(|key| key.trim().to_owned()))
     }
 
-    /// Stops it in order, and starts it on the same data.
+    /// Stops the daemon gracefully and restarts it on the same data.
     #[track_caller]
     #[must_use]
     pub fn again(self) -> Self {
         self.again_after(|_| ())
     }
 
-    /// The same, with a change to its folder in between.
+    /// Like [`again`](Self::again), but applies `change` to the folder while the daemon is stopped.
     #[track_caller]
     #[must_use]
     pub fn again_after(self, change: impl FnOnce(&Workplace)) -> Self {
@@ -105,14 +105,14 @@ impl Served {
         Self::launch(place, Some(key))
     }
 
-    /// Kills it as `kill -9` does, and starts it on the same data.
+    /// Kills the daemon with `SIGKILL` and restarts it on the same data.
     #[track_caller]
     #[must_use]
     pub fn after_kill(self) -> Self {
         self.after_kill_and(|| ())
     }
 
-    /// The same, with something done while there is no daemon.
+    /// Like [`after_kill`](Self::after_kill), but runs `act` before the restart.
     #[track_caller]
     #[must_use]
     pub fn after_kill_and(self, act: impl FnOnce()) -> Self {
@@ -127,24 +127,23 @@ impl Served {
         Self::launch(place, Some(admin_key))
     }
 
-    /// Stops it in order. Its folder stays.
+    /// Stops the daemon gracefully, and returns its folder and output.
     #[track_caller]
     pub fn stop(self) -> (Workplace, Finished) {
         self.ask_to_stop();
         (self.place, self.running.end())
     }
 
-    /// Sends the signal of a service manager.
+    /// Sends `SIGTERM`, as a service manager does.
     pub fn ask_to_stop(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         self.running.signal(signal);
     }
 
-    /// Kills it as `kill -9` does, and waits for the process to exit.
+    /// Kills the daemon with `SIGKILL`, and waits for it to exit.
     pub fn kill(&mut self) {
         if !self.has_ended() {
             self.signal(Signal::KILL);
@@ -152,17 +151,17 @@ impl Served {
         wait_for("the daemon to exit", || self.has_ended().then_some(()));
     }
 
-    /// Freezes it with `SIGSTOP`.
+    /// Suspends the daemon with `SIGSTOP`.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Resumes it with `SIGCONT`.
+    /// Resumes the daemon with `SIGCONT`.
     pub fn thaw(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Kills it if it still runs, starts it in the same folder, and waits until it is ready.
+    /// Kills the daemon if it is running, restarts it in the same folder, and waits until it is ready.
     #[track_caller]
     pub fn restart(&mut self) {
         self.kill();
@@ -171,7 +170,7 @@ impl Served {
         (self.http, self.health) = addresses(&self.ready);
     }
 
-    /// Whether its process has exited.
+    /// Whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         self.running.has_ended()
     }
@@ -225,12 +224,11 @@ impl Served {
         values.reduce(|sum, value| sum + value)
     }
 
-    /// The id of its process.
     pub fn process_id(&self) -> u32 {
         self.running.id()
     }
 
-    /// A new key for callers of a tenant.
+    /// Creates an API key with this name, role and tenant.
     #[track_caller]
     pub fn key(&self, name: &str, role: &str, tenant: &str) -> String {
         let make = ["key", "create", name, "--role", role, "--tenant", tenant];
@@ -240,7 +238,7 @@ impl Served {
         key.unwrap_or_else(|| panic!("no key is told: {told}")).to_owned()
     }
 
-    /// Sends a request, such as `("GET", "/v1/jobs")`, and reads the answer to its end.
+    /// Sends a request, such as `("GET", "/v1/jobs")`, and reads the whole response.
     #[track_caller]
     pub fn call(&self, request: (&str, &str), key: Option<&str>, body: Option<&Value>) -> Reply {
         let key = key.map_or_else(String::new, |key| format!("Authorization: Bearer {key}\r\n"));
@@ -248,20 +246,21 @@ impl Served {
         Reply::of(&self.http, request, (&key, &body))
     }
 
-    /// The status of the answer to a request for a list; none where the daemon closes the connection instead.
+    /// Returns the status of a GET request with the admin key, or `None` if the daemon closes the connection without
+    /// responding.
     pub fn status_of_list(&self, path: &str) -> Option<u16> {
         let key = format!("Authorization: Bearer {}\r\n", self.admin_key);
         Some(Reply::try_of(&self.http, ("GET", path), (&key, ""))?.status)
     }
 
-    /// How many files it has open; none if the system does not report it.
+    /// Returns the daemon's number of open files, or `None` if the system does not report it.
     pub fn open_files(&self) -> Option<usize> {
         let folder = format!("/proc/{}/fd", self.running.id());
         Some(fs::read_dir(folder).ok()?.count())
     }
 
-    /// Opens a stream of events behind the last one that was seen. [`Reply::of_stream`] reads it when the daemon is gone, or
-    /// until it ends.
+    /// Opens an event stream that starts after the event `seen`. [`Reply::of_stream`] reads it until it ends or the
+    /// daemon exits.
     #[track_caller]
     pub fn follow(&self, path: &str, key: &str, seen: Option<u64>) -> TcpStream {
         let seen = seen.map_or_else(String::new, |seen| format!("Last-Event-ID: {seen}\r\n"));
@@ -270,7 +269,7 @@ impl Served {
         asked.expect("the daemon listens")
     }
 
-    /// Asks after its health, at a path such as `/readyz`.
+    /// Sends a GET request to the health address, for a path such as `/readyz`.
     #[track_caller]
     pub fn ask_after_health(&self, path: &str) -> Reply {
         Reply::of(&self.health, ("GET", path), ("", ""))
@@ -319,7 +318,7 @@ fn addresses(ready: &Value) -> (String, String) {
     (address("http"), address("health"))
 }
 
-/// The configuration of a test behind that of the rig.
+/// Merges a test's configuration with the default one.
 fn behind_usual(config: &str) -> String {
     let drain = if config.contains("drain") { "" } else { DRAIN };
     let usual = format!("{PROVIDERS}{CONFIG}{drain}");
@@ -337,7 +336,7 @@ pub(crate) fn with_defaults(config: &str, defaults: &str) -> String {
     own.to_string()
 }
 
-/// Adds what a table does not say itself.
+/// Recursively adds the keys of `usual` that `own` does not set.
 fn add(own: &mut Table, usual: Table) {
     for (key, value) in usual {
         if let toml::Value::Table(table) = value {

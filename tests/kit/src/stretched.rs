@@ -1,9 +1,9 @@
-//! What a Prometheus has seen of daemons within seconds, judged by the shipped rules as if each state had lasted for long.
+//! Evaluates the shipped alert rules on a few seconds of real samples, as if each state had lasted much longer.
 //!
-//! There an alert begins as its fault does, but the rules demand that it lasts for minutes. To shorten the times in the rules was
-//! rejected: those would not be the rules that wake people. So `promtool test rules` has the engine of Prometheus evaluate them as
-//! they are, over series whose time is stretched. Each value is one that a daemon has exported; counters go straight from one to
-//! the next, and ages grow on.
+//! An alert becomes pending when its fault starts, but the rules require it to last for minutes. Shortening those
+//! durations would test different rules from the ones that page people. Instead, `promtool test rules` evaluates the
+//! unchanged rules over series that are stretched in time. The values come from real daemons: counters are interpolated
+//! linearly between them, and ages keep growing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,51 +14,53 @@ use crate::cli::Workplace;
 use crate::prometheus::{Prometheus, shipped};
 use crate::wait::wait_for;
 
-/// For how many minutes all is well before faults come.
+/// Length of the healthy period before each episode's faults, in minutes.
 const WELL: u32 = 20;
 
-/// For how many minutes all is well in the end: longer than the longest range of a rule.
+/// Length of the final healthy period, in minutes. It exceeds the longest range of any rule.
 const MENDED: u32 = 90;
 
-/// Alerts that wait until something has lasted for long, and the series that tells for how long it has.
+/// Alerts that fire when an age exceeds a threshold, each with the series that measures that age.
 const AGES: [[&str; 2]; 3] = [
     ["AnthillJobStuck", "anthill_supervisors_still_seconds"],
     ["AnthillLoopStalled", "anthill_daemon_loop_age_seconds"],
     ["AnthillQueueOld", "anthill_actors_longest_wait_seconds"],
 ];
 
-/// An age that shows that something lasts, in seconds. Healthy parts are looked at more often.
+/// The age above which a condition counts as persisting, in seconds. Healthy components are checked more often than
+/// this.
 const AGE_MIN: u32 = 3;
 
-/// Alerts that wake people. The machine of a test may have little room, which is no fault of the daemons.
+/// Selects the firing alerts, except the disk alert: the test machine may be low on space through no fault of the
+/// daemons.
 const FIRING: &str = "ALERTS{alertstate=\"firing\", alertname!=\"AnthillDiskNearlyFull\"}";
 
-/// What all daemons have told at a moment.
+/// A snapshot of the metrics of all daemons.
 #[derive(Debug, Clone)]
 pub struct Look {
-    /// When that was, in seconds since 1970.
+    /// The time of the snapshot, in seconds since the Unix epoch.
     at: f64,
-    /// The value of each series that the rules ask for, by its name and labels as Prometheus writes them.
+    /// The value of each series that the rules use, keyed by name and labels in Prometheus notation.
     values: BTreeMap<String, f64>,
 }
 
-/// An alert, and the name of the daemon that has it.
+/// An alert's name and the name of the affected daemon.
 pub type Alert = [&'static str; 2];
 
-/// Faults that came and were mended.
+/// A period during which faults were injected and then fixed.
 #[derive(Debug)]
 pub struct Episode {
-    /// When all was still well.
+    /// The snapshot from before the faults.
     pub well: Look,
-    /// While there were faults, one look or more.
+    /// One or more snapshots taken during the faults.
     pub faulty: Vec<Look>,
-    /// For how many minutes there are to have been.
+    /// The simulated duration of the faults.
     pub minutes: u32,
-    /// The alerts that have to fire then, and to be over before the next episode has faults.
+    /// The alerts that must fire during the faults, and resolve before the next episode's faults.
     pub alerts: Vec<Alert>,
 }
 
-/// Whether Prometheus has seen the cause of an alert, whether or not that has lasted long enough to wake a person.
+/// Whether Prometheus has seen the cause of an alert, even if it has not lasted long enough to fire.
 #[track_caller]
 pub fn has_begun(prometheus: &Prometheus, [alert, instance]: Alert) -> bool {
     let sign = match AGES.iter().find(|[of, _]| *of == alert) {
@@ -68,7 +70,7 @@ pub fn has_begun(prometheus: &Prometheus, [alert, instance]: Alert) -> bool {
     !prometheus.query(&sign).is_empty()
 }
 
-/// Whether an alert goes on for a time when its cause is gone, because its rule looks back, or what that asks for does.
+/// Whether an alert can outlast its cause, because its rule uses a range or a recorded series.
 fn looks_back(alert: &str) -> bool {
     let rules = shipped("prometheus/alerts.yml");
     let rule = rules
@@ -88,7 +90,7 @@ pub fn wait_for_begin(prometheus: &Prometheus, alerts: &[Alert]) {
     }
 }
 
-/// Waits until the causes of these alerts are gone, as far as their rules do not look back.
+/// Waits until the causes of these alerts are gone. Skips alerts that can outlast their cause.
 #[track_caller]
 pub fn wait_for_end(prometheus: &Prometheus, alerts: &[Alert]) {
     for alert in alerts.iter().filter(|[name, _]| !looks_back(name)) {
@@ -98,8 +100,8 @@ pub fn wait_for_end(prometheus: &Prometheus, alerts: &[Alert]) {
     }
 }
 
-/// Looks at all daemons, as they are behind a moment in seconds since 1970. As many as this have to answer: one that is busy may be
-/// late for a scrape, and is not away.
+/// Takes a snapshot of all daemons, from scrapes later than the Unix time `since`. Waits until exactly `answering`
+/// daemons are up, because a busy daemon can miss a scrape without being down.
 #[track_caller]
 pub fn look(prometheus: &Prometheus, since: f64, answering: usize) -> Look {
     let scraped = format!("min(timestamp(up)) > {since} and count(up == 1) == {answering}");
@@ -121,14 +123,15 @@ pub fn look(prometheus: &Prometheus, since: f64, answering: usize) -> Look {
     }
 }
 
-/// A series as it is written in an expression.
+/// Formats a series as it is written in an expression.
 fn written(mut labels: BTreeMap<String, String>) -> String {
     let name = labels.remove("__name__").expect("a series has a name");
     let labels = labels.iter().map(|(label, value)| format!("{label}={value:?}"));
     format!("{name}{{{}}}", labels.collect::<Vec<_>>().join(","))
 }
 
-/// Has the shipped rules judge episodes that have followed each other. When all of them are over and `mended`, no alert may be left.
+/// Evaluates the shipped rules over consecutive episodes. No alert may still be firing at the end, in the state
+/// `mended`.
 #[track_caller]
 pub fn judge(promtool: PathBuf, episodes: &[Episode], mended: &Look) {
     let place = Workplace::new(promtool);
@@ -157,7 +160,7 @@ pub fn judge(promtool: PathBuf, episodes: &[Episode], mended: &Look) {
     place.run(["test", "rules", "episodes.yml"]).ok();
 }
 
-/// What the alerts have to be like in the course of the episodes.
+/// Returns the `promtool` assertions on the alerts over the course of the episodes.
 fn demands(episodes: &[Episode]) -> Vec<Value> {
     let none = json!([]);
     let mut demands = vec![expected(WELL, FIRING, &none)];
@@ -179,13 +182,13 @@ fn demands(episodes: &[Episode]) -> Vec<Value> {
     demands
 }
 
-/// Demands what an expression gives when this many minutes have passed.
+/// Returns an assertion that `expression` yields `samples` after `minutes`.
 fn expected(minutes: u32, expression: &str, samples: &Value) -> Value {
     let last = format!("{}m", minutes - 1);
     json!({ "expr": expression, "eval_time": last, "exp_samples": samples })
 }
 
-/// The values of a series in all minutes.
+/// Returns a series' value for every minute, in `promtool` notation.
 fn values(name: &str, episodes: &[Episode], mended: &Look) -> String {
     let of_episodes = episodes.iter().flat_map(|episode| {
         let well = (0..WELL).map(move |_| episode.well.value(name));
@@ -207,7 +210,7 @@ fn values(name: &str, episodes: &[Episode], mended: &Look) -> String {
 }
 
 impl Episode {
-    /// The value of a series in a minute of the faults.
+    /// Returns a series' value in the given minute of the faults.
     fn value(&self, name: &str, minute: u32) -> Option<f64> {
         let first = self.faulty.first()?;
         let last = self.faulty.last()?;

@@ -40,7 +40,6 @@ impl TcpProxy {
         Self { acceptor, state }
     }
 
-    /// The address that it listens on.
     pub const fn address(&self) -> SocketAddr {
         self.acceptor.address()
     }
@@ -66,7 +65,7 @@ impl TcpProxy {
         self.state.send_modify(|state| state.drops_replies = true);
     }
 
-    /// Closes the open connections, which may have lost bytes, and forwards new ones faithfully.
+    /// Closes the open connections, which may have lost bytes, and forwards new ones normally.
     pub fn heal(&self) {
         self.state.send_modify(|state| {
             *state = State {
@@ -103,7 +102,7 @@ async fn forward(mut client: TcpStream, upstreams: Vec<SocketAddr>, state: watch
     }
 }
 
-/// Copies one direction. While `drops` holds, bytes and the end of the stream are discarded.
+/// Copies one direction. While `drops` returns true, bytes and the end of the stream are discarded.
 async fn copy(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, drops: impl Fn() -> bool) -> io::Result<()> {
     let mut buffer = vec![0; 16 * 1024];
     loop {

@@ -1,7 +1,7 @@
-//! The real binary in a terminal of its own: keys go in, and what stands on its screen comes out.
+//! Runs the real binary in a pseudo-terminal, so that tests can send keys and read the screen.
 //!
-//! The screen is made of what the program writes, as far as full screens need it: places, clearing and letters. To look for
-//! words in the output was rejected: of a word that stands below another one, only the letters that differ are written.
+//! The screen emulation covers only what full-screen views need: cursor positioning, clearing and text. Searching the
+//! raw output would not work, because a redraw writes only the characters that changed.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,27 +17,27 @@ use rustix::termios::{InputModes, LocalModes, OutputModes, Winsize, tcgetattr, t
 use crate::running::Stream;
 use crate::wait::wait_for;
 
-/// What a program writes that takes the whole screen, and what it writes when it gives it back.
+/// The escape sequences that enter and leave the alternate screen.
 const TAKEN: [&str; 2] = ["\u{1b}[?1049h", "\u{1b}[?1049l"];
 
-/// A program in a terminal. Killed where a test lets go of it.
+/// A program running in a terminal. It is killed on drop.
 #[derive(Debug)]
 pub struct Terminal {
     child: Child,
     keyboard: File,
-    /// The end at which the program is; what it does to the terminal can be seen there.
+    /// The program's side of the pseudo-terminal, used to inspect the modes that it sets.
     line: OwnedFd,
     before: Modes,
     out: Stream,
     size: (u16, u16),
 }
 
-/// How a terminal treats what is typed and written.
+/// A terminal's input, output and local modes.
 type Modes = (InputModes, OutputModes, LocalModes);
 
 impl Terminal {
-    /// Starts a program in a terminal with this many columns and rows. It must lead a session whose terminal is its standard
-    /// input, as `setsid --ctty` makes it.
+    /// Starts a program in a terminal of `(columns, rows)`. The command must start a session whose controlling terminal
+    /// is its standard input, as `setsid --ctty` does.
     pub fn start(mut command: Command, size: (u16, u16)) -> Self {
         let person = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal can be made");
         fcntl_setfd(&person, FdFlags::CLOEXEC).expect("an own descriptor can be kept");
@@ -68,30 +68,29 @@ impl Terminal {
         }
     }
 
-    /// Sends keys, as a terminal does.
+    /// Sends keystrokes to the program.
     pub fn press(&mut self, keys: &str) {
         let sent = self.keyboard.write_all(keys.as_bytes());
         sent.expect("a terminal takes keys");
     }
 
-    /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         let sent = kill_process(Pid::from_child(&self.child), signal);
         sent.expect("an own child can be signalled");
     }
 
-    /// What stands on the screen.
+    /// Returns the current screen contents.
     pub fn screen(&self) -> String {
         drawn(&self.out.text(), self.size)
     }
 
-    /// Waits until the screen has this on it.
+    /// Waits until the screen contains `part`.
     #[track_caller]
     pub fn wait_for(&self, part: &str) {
         wait_for(part, || self.screen().contains(part).then_some(()));
     }
 
-    /// Waits for the end of the program, and answers with its exit code, and whether the terminal is as it was.
+    /// Waits for the program to exit. Returns its exit code and whether it restored the terminal.
     #[track_caller]
     pub fn end(mut self) -> (Option<i32>, bool) {
         let ended = wait_for("the end of the program", || {
@@ -122,7 +121,7 @@ fn modes(line: impl AsFd) -> Modes {
     (modes.input_modes, modes.output_modes, modes.local_modes)
 }
 
-/// What stands on a screen of this size after all that was written.
+/// Renders the output `written` on a screen of this size.
 fn drawn(written: &str, (columns, rows): (u16, u16)) -> String {
     let empty = vec![vec![' '; usize::from(columns)]; usize::from(rows)];
     let mut cells = empty.clone();

@@ -1,4 +1,4 @@
-//! A panic in the middle of real code, which has no switch for one: where that code tells a gauge.
+//! Injects a panic into production code that has no hook for one, by panicking when that code updates a gauge.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -6,7 +6,8 @@ use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, LocalRecorderGuard, Metadata, Recorder, SharedString, Unit,
 };
 
-/// Has code on this thread panic that tells a gauge, until it is dropped. The tasks of a runtime with one thread are on it as well.
+/// Makes code on this thread panic when it updates a given gauge, until dropped. This includes tasks on a
+/// single-threaded runtime.
 pub struct Tripwire {
     wire: &'static Wire,
     _guard: LocalRecorderGuard<'static>,
@@ -19,7 +20,7 @@ struct Wire {
 }
 
 impl Tripwire {
-    /// The first `panics` times that the gauge of this name is told, that panics.
+    /// Makes the first `panics` updates of `gauge` panic.
     pub fn at(gauge: &'static str, panics: u32) -> Self {
         let touches = AtomicU32::new(0);
         // It lives as long as its test program: a guard cannot lie beside what it borrows.
@@ -34,7 +35,7 @@ impl Tripwire {
         }
     }
 
-    /// Whether the gauge was told again after the last panic.
+    /// Whether the gauge was updated again after the last panic.
     pub fn is_passed(&self) -> bool {
         self.wire.touches.load(Ordering::SeqCst) > self.wire.panics
     }

@@ -53,13 +53,13 @@ impl Api {
 /// The model's reply, as a script decides it.
 #[derive(Debug, Clone, Default)]
 pub struct Reply {
-    /// The text; empty for none.
+    /// The text, which may be empty.
     pub text: String,
     /// Names and arguments of tool calls. Each follows a reasoning block of its own.
     pub calls: Vec<(&'static str, Value)>,
     /// Tokens of hidden reasoning. A reply that exceeds the request's output limit is truncated.
     pub reasoning_tokens: u64,
-    /// A failure in delivery. The whole reply is billed regardless.
+    /// A delivery failure to inject. The whole reply is billed regardless.
     pub fault: Option<Fault>,
 }
 
@@ -95,13 +95,12 @@ pub enum Fault {
 /// An accepted request.
 #[derive(Debug, Clone)]
 pub struct Try {
-    /// The request.
     pub prompt: Prompt,
     /// The tokens that were billed.
     pub usage: Usage,
     /// The price, in millionths of a dollar.
     pub usd_micro: u64,
-    /// The failure in delivery, if any.
+    /// The delivery failure, if any.
     pub fault: Option<Fault>,
 }
 
@@ -147,7 +146,7 @@ impl Vendor {
         self
     }
 
-    /// Takes this long to read each prompt. Its cache entries exist only after that.
+    /// Delays each response by `time`. The prompt's cache entries become readable only after that.
     #[must_use]
     pub fn with_prefill(self, time: Duration) -> Self {
         lock(&self.account).prefill = time;

@@ -1,22 +1,22 @@
-//! Waiting without sleeping: a condition, looked at again and again until a deadline.
+//! Polls a condition until a deadline, instead of sleeping for a fixed time.
 
 use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 
-/// Longest wait; far above what a busy machine needs, because a test that gives up early is a test that lies.
+/// The default timeout. It is far above what a busy machine needs, so that slowness does not cause spurious failures.
 pub const WAIT_MAX: Duration = Duration::from_mins(3);
 
-/// Shortest time between two looks.
+/// Minimum interval between polls.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// Looks until there is an answer.
+/// Polls `look` until it returns `Some`. Panics after [`WAIT_MAX`].
 #[track_caller]
 pub fn wait_for<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
     wait_up_to(WAIT_MAX, look).unwrap_or_else(|| panic!("waited {WAIT_MAX:?} in vain for {what}"))
 }
 
-/// Looks until there is an answer or the time is up.
+/// Polls `look` until it returns `Some` or `time` has elapsed.
 pub fn wait_up_to<T>(time: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let clock = SystemClock::new();
     loop {
@@ -35,7 +35,8 @@ pub fn wait_up_to<T>(time: Duration, mut look: impl FnMut() -> Option<T>) -> Opt
     }
 }
 
-/// Lets time pass where that is the point: a fault lasts, or a server is slow. Use [`wait_for`] to wait for something.
+/// Sleeps, for cases in which elapsed time is the point, such as a lasting fault or a slow server. Use [`wait_for`] to
+/// wait for a condition.
 #[expect(clippy::disallowed_methods, reason = "no condition ends this wait")]
 pub fn pause(time: Duration) {
     std::thread::sleep(time);

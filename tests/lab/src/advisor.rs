@@ -1,7 +1,8 @@
-//! The advisor beside fixed shapes, in worlds where the best shape depends on the kind of task.
+//! Compares the advisor with fixed shapes, in worlds where the best shape depends on the kind of task.
 //!
-//! Jobs of four kinds take turns. Each is advised from a real knowledge base, and reports its outcome and tokens there. The advisor's
-//! estimates of cost are wrong by a random factor, and it is told only whether a kind is sequential.
+//! Jobs of four kinds alternate. Each gets its advice from a real knowledge base, and reports its outcome and tokens to
+//! it. The advisor's cost estimates are off by a random factor, and its only information about a kind is whether it is
+//! sequential.
 
 use anthill_actors::shapes::advisor::{Candidate, advise};
 use anthill_contracts::id::{JobId, ScopePath};

@@ -1,4 +1,4 @@
-//! The time to find a role among many capability cards: gates, similarity and the choice by outcomes.
+//! Benchmarks role selection among many capability cards: filters, similarity and the choice by outcomes.
 
 use std::sync::Arc;
 use std::time::Duration;

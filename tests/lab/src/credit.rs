@@ -1,12 +1,13 @@
-//! Credit: which of many signals help, when each run is shown several and some kinds of task are easier than others.
+//! Credit assignment experiment: finds which of many signals help, when each run is shown several and kinds of task
+//! differ in difficulty.
 //!
-//! One fleet works off a stream of tasks of several kinds. Signals arrive over time; a few help, some harm, most do
-//! nothing, and each is fit for two kinds only. As kinds differ in difficulty far more than signals matter, whoever
-//! counts successes learns which signals are shown for easy tasks. Every rule sees the same tasks, the same signals
-//! and the same luck; the oracle knows what each signal adds. Rewards are compared in expectation, not as they fell.
+//! One fleet processes a stream of tasks of several kinds. Signals arrive over time. A few help, some harm, most do
+//! nothing, and each applies to only two kinds. Difficulty varies far more between kinds than signals affect it, so
+//! merely counting successes learns which signals are shown for easy tasks. Every rule sees the same tasks, signals and
+//! random draws, and the oracle knows each signal's true effect. Expected rewards are compared, not sampled ones.
 //!
-//! The kind is hidden where scopes are coarse; where they are fine it is the scope below the stream's, which is all
-//! that it tells: the reader is never told which signals share what.
+//! With coarse scopes, the kind is hidden. With fine scopes, each kind is a child of the stream's scope, and reveals
+//! nothing else: the learner is never given the relations between signals.
 
 mod learners;
 mod stream;

@@ -1,8 +1,9 @@
-//! Drift: how fast a fleet unlearns what has ceased to be true, and whether chance alone makes it forget.
+//! Drift experiment: how fast a fleet unlearns outdated knowledge, and whether noise alone makes it forget.
 //!
-//! Three worlds: all strategies are reversed, the best one of each scope breaks, and nothing happens for a hundred
-//! thousand tasks. The pace is that of rare tasks, where the recommended half-lives are shortest against the change.
-//! A patch that changes the world is run as that one world; where it names no change, the total one is made.
+//! There are three worlds: all strategies are reversed, the best strategy of each scope breaks, or nothing changes for
+//! 100 000 tasks. Tasks are rare, which is the pace at which the recommended half-lives are shortest relative to the
+//! change. A patch that changes the world runs only that world. If it specifies no change event, all strategies are
+//! reversed.
 
 use super::fleet::curve::{error_without_each, rounds_to, shares, thinned};
 use super::fleet::{Learners, Pace, Trace, World};

@@ -1,9 +1,9 @@
-//! The fleet: nodes that meet tasks of a few kinds, choose one of several strategies for each, and gossip what came of
-//! it. The world of most experiments.
+//! The simulated fleet used by most experiments: nodes receive tasks of a few kinds, choose a strategy for each, and
+//! gossip the outcomes.
 //!
-//! Every learner in it is made of the functions that production calls. A fleet that gossips is run beside its
-//! baselines on the same tasks and the same luck: nodes that keep what they know to themselves, and one learner that
-//! meets all tasks one after the other, which no fleet can beat.
+//! Every learner is built from the production functions. A gossiping fleet is compared with two baselines on the same
+//! tasks and random draws: isolated nodes, and a central learner that handles all tasks sequentially, which no fleet
+//! can beat.
 
 pub mod curve;
 mod lies;

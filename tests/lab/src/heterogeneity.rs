@@ -1,8 +1,8 @@
-//! Heterogeneity: what pooling is worth where the work of nodes honestly differs.
+//! Heterogeneity experiment: the value of pooling evidence when honest nodes have different workloads.
 //!
-//! Each node is a tenant of its own, and the yield of each strategy differs from node to node. Ours, nodes that believe
-//! everything as if it were their own, and nodes that keep to themselves live through the same tasks with the same
-//! luck. How much the nodes differ is told to none of them.
+//! Each node is a separate tenant, and each strategy's yield differs between nodes. Three learners get the same tasks
+//! and random draws: ours, naive nodes that treat all evidence as their own, and isolated nodes. None of them knows how
+//! much the nodes differ.
 
 use super::fleet::{Learners, World};
 use super::poison::over_mean;

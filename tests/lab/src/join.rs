@@ -1,7 +1,7 @@
-//! Joining: what a newcomer of a fleet that has learned needs until it does well, against one that starts alone.
+//! Join experiment: how quickly a node that joins a trained fleet performs well, compared with one that starts alone.
 //!
-//! The newcomer takes a snapshot of any node and then works and gossips like the others. A patch that changes the
-//! world is run as that one world.
+//! The newcomer takes a snapshot from any node, then works and gossips like the others. A patch that changes the world
+//! runs only that world.
 
 use super::fleet::curve::{error_without_each, late_shares, rounds_to, shares, thinned};
 use super::fleet::{Learners, Trace, World};

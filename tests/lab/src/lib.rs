@@ -1,8 +1,8 @@
 //! Experiments and benchmarks that run the production code in seeded worlds of tasks, payoffs, faults and liars.
 //!
-//! Each experiment reports its figures beside baselines from the same run.
+//! Each experiment reports its results alongside baselines from the same run.
 //!
-//! It may depend on every crate below the daemon, and nothing depends on it.
+//! This crate may depend on every crate below the daemon, and nothing depends on it.
 
 pub mod advisor;
 pub mod cards;

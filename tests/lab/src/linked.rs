@@ -1,8 +1,8 @@
-//! Small fleets over real links, beside the same fleets as they are simulated: with a liar, through a change of the world, with
-//! a newcomer. Each node is a process of its own (see [`crate::links`]).
+//! Compares small fleets over real network links with their simulations, in three scenarios: a liar, a change in the
+//! world and a newcomer. Each node is a separate process (see [`crate::links`]).
 //!
-//! Both live through the same tasks with the same luck. What differs is the way of the facts, and with it now and then which of
-//! two equal strategies is tried first; so the figures may differ by chance and no more.
+//! Both get the same tasks and random draws. Only the delivery of facts differs, which sometimes changes which of two
+//! equal strategies is tried first. The results may therefore differ only by chance.
 
 use std::path::Path;
 

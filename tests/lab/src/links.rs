@@ -1,8 +1,8 @@
-//! Fleets of processes: each node of a world lives in one of its own, and has links to the others, as daemons have.
+//! Multi-process fleets: each node of a world runs in its own process and is linked to the others, as daemons are.
 //!
-//! The nodes live through a round together: the next one begins when each has what the others have written before. So a busy
-//! machine makes an experiment slower and changes none of its figures. Rejected: rounds by the clock, which would measure the
-//! machine. What a node tells this process goes over its standard streams, a JSON object on each line.
+//! The nodes run in lockstep: a round starts once every node has received the others' earlier writes. A busy machine
+//! therefore slows an experiment without changing its results. Rounds are not timed by the clock, because that would
+//! measure the machine. Nodes report to this process over their standard streams, one JSON object per line.
 
 pub mod node;
 

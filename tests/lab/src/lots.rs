@@ -1,7 +1,8 @@
-//! Lots: chance that is fixed by a seed and by what it decides, so that every arm of an experiment meets the same tasks
-//! and the same luck, in whatever order it comes to them.
+//! Random numbers determined by a seed and by their purpose, so that every arm of an experiment gets the same tasks and
+//! draws in whatever order it requests them.
 //!
-//! Own code, because figures are compared over years: a crate may change its numbers with any version.
+//! No external generator is used, because results are compared over years and a crate may change its sequence in any
+//! version.
 
 /// A stream of chance.
 #[derive(Debug, Clone, Copy)]

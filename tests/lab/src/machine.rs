@@ -1,5 +1,5 @@
-//! What experiments find on this machine: manual pages, files to compress, and tables of outcomes in a folder that is
-//! named. Where it lacks them, the experiment is left out by name; nothing stands in for it.
+//! Experiment data from the local machine: manual pages, files to compress, and outcome tables in a given folder. If
+//! the data is missing, the experiment is reported as skipped; no substitute is used.
 
 pub mod files;
 pub mod manual;

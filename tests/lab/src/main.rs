@@ -1,4 +1,4 @@
-//! `anthill-lab`: runs experiments with the learning layer and prints their figures beside their targets.
+//! `anthill-lab`: runs experiments on the learning layer and prints their results alongside their targets.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
-//! Merge: cells per second that one core writes and merges, and bytes that a cell takes in memory.
+//! Merge benchmark: the cells per second that one core writes and merges, and the memory used per cell.
 //!
-//! The caller lends a clock, for the algebra has none. Each cell is written by its origin's writer into one replica and
-//! merged, as a fact that arrived, into another; that counts as one cell. The limit beside it, from the same run: the
-//! same keys and values put into a hash map, which does what any table must do and keeps no order, no versions and no
-//! bounds.
+//! The caller supplies a clock, because the merge logic has none. Each cell is written to one replica by its origin's
+//! writer, then merged into another as a received fact; together these count as one cell. The same run measures an
+//! upper bound by inserting the same keys and values into a hash map, which does the minimum for any table and has no
+//! ordering, versions or limits.
 
 use std::collections::HashMap;
 use std::time::Duration;

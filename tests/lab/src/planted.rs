@@ -1,8 +1,10 @@
-//! Planted signals: how far one node that praises a thousand bad ones misleads the others, and how far three do together.
+//! Planted signals experiment: how much one node, or three together, can mislead the others by praising a thousand bad
+//! signals.
 //!
-//! In each of 50 kinds of tasks they claim success of the worse 20 of 40 strategies, with twenty times the volume of real runs.
-//! The others meet the same tasks with the same luck in a fleet where these nodes are honest. What the two differ by is what the
-//! claims have done: strategies that are bad are tried in both, because no node knows them before.
+//! For each of 50 kinds of task, the liars claim successes for the worse 20 of 40 strategies, at twenty times the
+//! volume of real runs. The baseline is a fleet in which those nodes are honest, with the same tasks and random draws.
+//! The difference between the two is the effect of the claims, since both fleets try bad strategies that no node knows
+//! yet.
 
 use std::path::Path;
 

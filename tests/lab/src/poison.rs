@@ -1,8 +1,8 @@
-//! Poison: what liars among the nodes cost those that do not lie.
+//! Poisoning experiment: the cost of lying nodes to honest ones.
 //!
-//! Liars write through the real writer and know the rules. Damage is what they add to the regret of honest nodes, in
-//! units of what keeping to oneself would add: nothing at 0, as bad as no fleet at all at 1. A fleet without the liars
-//! and nodes that keep to themselves live through the same tasks with the same luck.
+//! Liars use the real writer and know the rules. Damage is the regret that they add to honest nodes, relative to the
+//! regret that isolation would add: 0 is harmless, and 1 is as bad as having no fleet. A fleet without the liars and
+//! isolated nodes get the same tasks and random draws.
 
 use super::fleet::{Learners, World};
 use super::{Attack, Progress, Report, Target, WorldPatch, for_each_seed};

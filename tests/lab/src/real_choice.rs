@@ -1,11 +1,10 @@
-//! Real choice: which compressor suits which type of file, on what was measured once on real files.
+//! Experiment on real data: learning which compressor suits which file type, from measurements on real files.
 //!
-//! Nodes meet files of several types and pick one of several compressors for each. A pick succeeds where sending what is
-//! left of the file and the time that packing took come within a tenth of the best for that very file. Nothing is made up:
-//! which compressor is good for what, how alike types are, and the noise of timing are as they were measured; the
-//! matrix is recorded once and replayed. Types are scopes below one scope, so that a type leans on what is known of the
-//! others. What that costs where types have nothing in common is shown on the same matrix with the compressors of each
-//! type shuffled.
+//! Nodes receive files of several types and choose a compressor for each. A choice succeeds if the cost of compressing
+//! the file and sending the result is within 10 % of the best for that file. Nothing is synthetic: the compressors'
+//! strengths, the similarity between types and the timing noise come from a matrix that is measured once and replayed.
+//! Types are sibling scopes, so each can use what is known about the others. To show the cost of this when types are
+//! unrelated, the same matrix is also run with each type's compressors shuffled.
 
 use anthill_contracts::id::{ScopePath, SignalId, TaskId};
 use anthill_signals::facts::fact::ScopeId;

@@ -1,13 +1,13 @@
-//! Replay: what the runtime learns from recorded outcomes of real models on real tasks.
+//! Replay experiment: measures what the runtime learns from recorded outcomes of real models on real tasks.
 //!
-//! A node meets every task of a table once, in random order and knowing nothing, and is asked and told by the calls of
-//! production ([`node`]). What a choice comes to is looked up. Beside it, on the same tasks: the best single arm and the best
-//! one of each kind, with all outcomes at hand; plain Thompson sampling and a greedy learner, by kind; and for ladders all
-//! models from cheap to dear, and the cheapest fixed order that there is.
+//! A node starts with no knowledge and sees every task of a table once, in random order, through the production calls
+//! ([`node`]). The outcome of each choice is looked up. The baselines on the same tasks are the best single arm and the
+//! best arm per kind, both in hindsight, and plain Thompson sampling and a greedy learner, both per kind. For
+//! escalation, they are all models from cheapest to most expensive, and the cheapest fixed order.
 //!
-//! Four questions: whether ways of working are learned by kind of task, what a ladder of models pays for a result, what a
-//! change of the models does, and what it costs that a fleet shares the tasks. The tables are no part of the project, and
-//! without them there is nothing to say. One set of numbers serves for all, that of the runtime.
+//! The experiment answers four questions: whether strategies are learned per kind of task, what escalation costs per
+//! result, what happens when the models change, and what it costs to split the tasks across a fleet. The tables are not
+//! part of the project, and the experiment cannot run without them. All runs use the runtime's parameters.
 
 pub mod table;
 pub mod widths;

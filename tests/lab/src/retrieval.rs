@@ -1,10 +1,11 @@
-//! Retrieval on texts whose relevance no person had to judge: manual pages, asked for by their own one line.
+//! Retrieval experiment on texts that need no human relevance labels: manual pages, queried by their one-line
+//! summaries.
 //!
-//! The page itself is worth 3 and each page that it points to under SEE ALSO is worth 1. The index that answers is the
-//! one of signals; that pages are a hundred times as long is a test of its bounds. A second part cuts the pages into
-//! texts of a signal's size and times the whole read path at 10 000 of them. It is asked by one
-//! lines and by texts of 2 KiB, the beginnings of pages, of which most have become signals: every term is held, which is
-//! the most work that a text of that size can make. How well a long text finds is judged by others, see [`Cut`].
+//! The page itself has relevance 3, and each page in its SEE ALSO section has relevance 1. Queries run against the
+//! signal index; pages are a hundred times longer than signals, which tests its limits. A second part splits the pages
+//! into signal-sized texts and times the whole read path with 10 000 of them. Its queries are summaries and the first 2
+//! KiB of pages. Most of that text is indexed, so every term matches, which is the worst case for a query of that size.
+//! The ranking quality of long queries is measured with other, unindexed text; see [`Cut`].
 
 mod pages;
 

@@ -1,11 +1,11 @@
-//! Scaling: what a fleet that gossips loses against one learner that meets all tasks in turn, and what nodes lose that
-//! keep what they know to themselves.
+//! Scaling experiment: the regret of a gossiping fleet and of isolated nodes, compared with a central learner that
+//! handles all tasks sequentially.
 //!
-//! Besides the plain fleet with lost messages stand one that gossips ten times as rarely, and one whose halves are cut
-//! off from each other for a third of the time. A patch that changes the world is run as that one world.
+//! Besides the standard fleet with message loss, it runs one that gossips a tenth as often, and one that is partitioned
+//! in half for a third of the time. A patch that changes the world runs only that world.
 //!
-//! The measure is the textbook's learner, so that it stays the same when ours gets better. One of ours that meets all
-//! tasks in turn is run beside it: what that one loses less than the fleet is the price of hearing late.
+//! The reference is the textbook learner, so that it does not change when ours improves. Our learner also runs
+//! centrally: the gap between its regret and the fleet's is the cost of delayed feedback.
 
 use super::fleet::curve::{error_without_each, rounds_to, shares, thinned};
 use super::fleet::{Learners, Trace, World};

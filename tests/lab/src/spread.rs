@@ -1,8 +1,9 @@
-//! Spread: how soon a fresh cell is on every node, and what that costs in bytes.
+//! Propagation experiment: how quickly a new cell reaches every node, and how many bytes that costs.
 //!
-//! Real machines, real messages: a message takes one to three milliseconds or is lost, a round is 100 ms. Cells are
-//! written in the midst of the rounds. Bytes are all bytes that nodes send, requests and duplicates included. Fleets
-//! above [`MEMBERS_MAX`] nodes, which the product does not admit, show how the protocol scales.
+//! It uses the real gossip state machines and messages. A message takes one to three milliseconds or is lost, and a
+//! round is 100 ms. Cells are written during the rounds. Byte counts cover everything that nodes send, including
+//! requests and duplicates. Fleets of more than [`MEMBERS_MAX`] nodes, which the product does not allow, show how the
+//! protocol scales.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::BundleClass;

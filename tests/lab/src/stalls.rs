@@ -1,7 +1,8 @@
-//! Stalls: how many agents that go round in circles the detector of the runtime finds, and how many others it stops.
+//! Stall detection experiment: how many looping agents the runtime's detector finds, and how many healthy ones it
+//! stops.
 //!
-//! It is fed made-up records whose truth is known. Beside it, on the same records: a detector that waits for the same
-//! thing four times in a row, as some frameworks do.
+//! The input is synthetic traces with known labels. The baseline on the same traces is a detector that triggers on four
+//! identical actions in a row, as some frameworks do.
 
 mod traces;
 

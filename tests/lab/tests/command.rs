@@ -1,4 +1,4 @@
-//! The `anthill-lab` program as people call it.
+//! Tests of the `anthill-lab` command line.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -1,4 +1,4 @@
-//! The faults of a history, and its operator.
+//! The faults and operator actions of a history.
 
 use anthill_contracts::ports::control::ControlSpace;
 

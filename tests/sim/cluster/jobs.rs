@@ -1,4 +1,4 @@
-//! Jobs on a node: submitted or claimed, run step by step behind the gate, and released.
+//! The lifecycle of a job on a node: submitted or claimed, run step by step through the gate, and released.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;

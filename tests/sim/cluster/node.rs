@@ -1,4 +1,4 @@
-//! One incarnation of a node: its polls, its control changes and its exchanges with the budget's row.
+//! One incarnation of a node: its polls, control changes and updates of the budget row.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Many histories of a cluster, and the planted bugs that they must find.
+//! Runs many cluster histories, and checks that they find the planted bugs.
 
 use anthill_kit::extent::extent;
 

@@ -1,4 +1,4 @@
-//! The simulated database, and the unreliable way to it.
+//! The simulated database and the unreliable connection to it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

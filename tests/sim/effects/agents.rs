@@ -1,7 +1,8 @@
-//! Agents that follow the lead's orders on calls, and resume from their recorded steps.
+//! Simulated agents that follow the lead's orders on tool calls, and resume from their recorded steps.
 //!
-//! A program works through its task's script, which may hold a write twice; after a restart it may deviate. A model picks writes
-//! from the script at random, so it often repeats one by mistake. A `tool` node and an undo make one call.
+//! A program follows its task's script, which may contain the same write twice; after a restart it may deviate. A model
+//! picks writes from the script at random, so it often repeats one by mistake. A `tool` node and an undo each make one
+//! call.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The invariants of writes, checked at the receivers and against the durable journal.
 //!
-//! The oracle keeps its own record of dispatches and approvals, so it does not share the ledger's idea of what was permitted.
+//! The oracle tracks dispatches and approvals itself, so it does not rely on the ledger's own permission state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Approvers and operators. They read only the durable journal; they may answer late, twice or without being eligible, but they
-//! resolve doubts truthfully.
+//! Simulated approvers and operators. They read only the durable journal. They may answer late, twice or without being
+//! eligible, but they resolve in-doubt writes truthfully.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The receivers of writes, and the faulty network before them. They keep only the promises of their tools' files.
+//! The receivers of writes, and the faulty network in front of them. They provide only the guarantees that their tool
+//! definitions declare.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Everything that a seed fixes in advance: the job, its tools, and the rates of faults.
+//! The scenario that a seed determines up front: the job, its tools and the fault rates.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! What may happen in a history: not everything in each, so that one fault does not hide another.
+//! The faults that are enabled in a history. Each history gets only a subset, so that one fault does not mask another.
 
 use crate::dice::Dice;
 

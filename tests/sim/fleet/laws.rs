@@ -1,4 +1,4 @@
-//! What must hold in a fleet: some of it always, the rest once everything has healed.
+//! The invariants of a fleet: some hold at all times, and the rest once all faults have healed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! The network: connections that open, delay, break with or without a word, and are cut in one direction.
+//! The simulated network: connections that open, delay, break with or without notice, and fail in one direction.
 //!
-//! A connection keeps its order and loses nothing, as TCP does; what it cannot bring, nothing behind it arrives either.
-//! Messages are lost before it, where there is no room for them, and twice where they were sent over two links. There is a
-//! connection for each class, so that facts and the rest overtake each other.
+//! Like TCP, a connection is ordered and has no gaps: once a message cannot be delivered, no later one arrives.
+//! Messages can be dropped before they enter a full connection, and duplicated if they are sent over two links. Each
+//! message class has its own connection, so facts and other messages can overtake each other.
 
 use std::collections::VecDeque;
 use std::time::Duration;

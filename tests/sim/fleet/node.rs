@@ -1,7 +1,7 @@
-//! A node of the fleet: what its disk holds, and the process with the shipped machines.
+//! A simulated fleet node: its disk, and a process that runs the production state machines.
 //!
-//! Around the machines stands what the knowledge's actor and the links do in the product, as thin as it can be: one batch at
-//! a time is written, with the versions that belong to its facts, and messages wait for it in the actor's own queue.
+//! A minimal shell replaces the knowledge actor and the links. It writes one batch at a time, together with the
+//! versions of its facts, while messages wait in the actor's queue.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;

@@ -1,4 +1,4 @@
-//! What nodes have acknowledged: it must hold in the end, whatever has happened since.
+//! Tracks the changes that nodes have acknowledged. They must still be in effect at the end, whatever happened since.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Many fleets, and what each planted bug does to them.
+//! Runs many fleet histories, and checks that they find each planted bug.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The storm: what nodes are asked to do, and what befalls them.
+//! The fault period of a history: the nodes' workload and the injected faults.
 
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId};
 use anthill_contracts::knowledge::recall::RunReport;

@@ -1,4 +1,4 @@
-//! Agents that ask a model and call the lead's tools. Their steps and their answer follow from their task alone.
+//! Simulated agents that call a model and the lead's tools. Their steps and results depend only on their task.
 
 use std::sync::Arc;
 

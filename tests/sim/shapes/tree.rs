@@ -1,4 +1,5 @@
-//! The child jobs of a history. Each has a node that crashes by itself, and gets its parent's orders late and repeatedly.
+//! The child jobs of a history. Each has its own node, which crashes independently, and receives its parent's orders
+//! late and repeatedly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

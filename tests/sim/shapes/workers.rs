@@ -1,4 +1,4 @@
-//! Workers that make several model calls at once, on the shipped loop of programs.
+//! Workers that make several concurrent model calls, using the production program loop.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

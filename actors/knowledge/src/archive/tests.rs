@@ -1,4 +1,4 @@
-//! The knowledge of several nodes over one archive, without gossip.
+//! Tests of several nodes that share knowledge through one archive, without gossip.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -1,4 +1,5 @@
-//! What is held for a job outlives the actor, is shared by those who began on the same, and is bounded.
+//! Tests that a job's knowledge snapshot survives restarts, is shared by jobs that start on the same version, and is
+//! limited.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Limits of the guard desk. The node's tests cover guards together with the executor.
+//! Tests of the guard registry's limits. The node's tests cover guards together with the executor.
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::SystemClock;

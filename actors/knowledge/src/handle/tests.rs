@@ -1,4 +1,4 @@
-//! Questions to a knowledge that never answers.
+//! Tests of requests to a knowledge actor that never replies.
 
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::fleet::PeerEvents;

@@ -1,4 +1,5 @@
-//! Embeddings through the actor: they find what no word would, and an embedder that fails or hangs costs little.
+//! Tests of embeddings in the actor: they find signals that keyword search misses, and an embedder that fails or hangs
+//! does little harm.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! What no running daemon meets within a test is counted all the same, each under its own name.
+//! Tests of the metrics for rare events, which no daemon test triggers.
 
 use anthill_kit::recorded::Recorded;
 

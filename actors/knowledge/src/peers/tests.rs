@@ -1,4 +1,4 @@
-//! Two nodes that tell each other what they learn, over a wire in memory.
+//! Tests of replication between two nodes over an in-memory transport.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

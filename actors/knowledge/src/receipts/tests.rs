@@ -1,4 +1,4 @@
-//! More receipts than a page holds, issued one after the other or within one millisecond.
+//! Tests with more than one page of receipts, issued at different times or within one millisecond.
 
 use std::future::ready;
 use std::sync::Arc;

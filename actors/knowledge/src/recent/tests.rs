@@ -1,4 +1,4 @@
-//! Which receipts are remembered.
+//! Tests of the cache of recent receipts.
 
 use anthill_contracts::id::{JobId, TaskId, TenantId};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass};

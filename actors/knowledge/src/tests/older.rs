@@ -1,5 +1,5 @@
-//! What older programs have kept is taken over whole: what several said alike had one row, and before that tenants had
-//! numbers of 32 bits.
+//! Tests of the migration of legacy rows: identical facts of several origins shared one row, and before that, tenant
+//! numbers had 32 bits.
 
 use anthill_store::MemoryKnowledge;
 

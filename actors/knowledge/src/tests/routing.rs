@@ -1,4 +1,4 @@
-//! The actor routes runs between models, keeps what they have spent, and knows it in its next life.
+//! Tests that the actor routes runs between models, records their cost, and restores it after a restart.
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::knowledge::recall::{ModelOption, Spent};

@@ -1,4 +1,4 @@
-//! Nodes that sign what they write: what vouches for it outlives its relay's process, and it is told when it is durable.
+//! Tests of signed facts: signatures survive a relay's restart, and facts are replicated only once they are durable.
 
 use anthill_contracts::ports::fleet::PeerCard;
 

@@ -1,4 +1,4 @@
-//! Any text whatever: what is found are objects, and each byte is looked at a bounded number of times.
+//! Fuzz test: only JSON objects are extracted from arbitrary text, and the work per byte is bounded.
 
 use super::objects;
 

@@ -1,4 +1,4 @@
-//! Answers among thoughts, drafts, fences and prose.
+//! Tests of extracting JSON answers from reasoning, drafts, code fences and prose.
 
 use anthill_kit::extent::extent;
 use proptest::prelude::*;

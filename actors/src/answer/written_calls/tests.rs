@@ -1,4 +1,4 @@
-//! Replies that are calls, and answers that only mention one.
+//! Tests that distinguish tool calls written as text from answers that only mention a call.
 
 use anthill_contracts::ports::tool::EffectClass;
 use serde_json::json;

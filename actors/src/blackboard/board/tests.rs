@@ -1,4 +1,4 @@
-//! One chain per artifact, one writer, one effect per key.
+//! Tests of the board's invariants: each artifact has one version chain and one writer, and posts are idempotent.
 
 use anthill_contracts::id::{JobId, StepId, ToolCallId};
 use anthill_contracts::job::artifact::Trust;

@@ -1,4 +1,4 @@
-//! What is kept has a bound.
+//! Tests of the size limit of the tool result cache.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

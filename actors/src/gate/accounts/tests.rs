@@ -1,4 +1,4 @@
-//! Calls that share a budget: which go at once, which wait, and which are refused until when.
+//! Tests of calls that share a budget: whether they run, wait or are rejected, and for how long.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Which jobs begin, go on and leave, by what their tenant takes.
+//! Tests of disk quotas: whether a tenant's usage lets jobs start and continue, or has them removed.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;

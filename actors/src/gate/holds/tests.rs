@@ -1,4 +1,4 @@
-//! Which work a hold means, and what becomes of work that is under way.
+//! Tests of a hold's scope and of its effect on work in flight.
 
 use std::future::{pending, ready};
 

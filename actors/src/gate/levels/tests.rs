@@ -1,4 +1,4 @@
-//! Which level counts for a tenant, where several say something of its work.
+//! Tests of a tenant's degradation level when several settings apply to it.
 
 use anthill_contracts::ports::clock::Timestamp;
 

@@ -1,4 +1,4 @@
-//! What waits begins in its turn, also where others give up, and where limits change.
+//! Tests of slot scheduling, including waiters that are cancelled and limits that change.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,4 +1,4 @@
-//! A job waits when all its agents do.
+//! Tests that a job counts as waiting only if all its agents are waiting.
 
 use anthill_contracts::ports::clock::SystemClock;
 

@@ -1,4 +1,4 @@
-//! What a plan is said to cost.
+//! Tests of a plan's cost estimate.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a spec may say.
+//! Tests of job spec validation.
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::{Millis, Usd};

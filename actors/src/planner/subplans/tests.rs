@@ -1,4 +1,4 @@
-//! Subplans become nodes of their own, round after round, and go back to what their author wrote.
+//! Tests of expanding subplans into nodes, round by round, and of collapsing them back into the original plan.
 
 use anthill_bundle::roles::Roles;
 use anthill_contracts::id::{JobId, ReceiptId, SignalId, TaskId};

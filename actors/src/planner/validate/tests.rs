@@ -1,5 +1,4 @@
-//! How long the texts of a plan may be, how often a part of it may be repeated, how much is said of its flaws, and what
-//! proposals need.
+//! Tests of plan validation: limits on texts, rounds and reported violations, and the requirements for proposals.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Which runs are of one class, and which of one family.
+//! Tests of grouping runs into classes and families.
 
 use super::*;
 use crate::testing::roles;

@@ -1,4 +1,4 @@
-//! A model sees table rows below their header.
+//! Tests that prompts show table rows below their header.
 
 use anthill_contracts::job::request::KeptRequest;
 

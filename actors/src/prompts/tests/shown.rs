@@ -1,4 +1,5 @@
-//! What others have learned, in prompts: within a fence, in the manifest, under the cap, and absent where nothing is.
+//! Tests of signals in prompts: they are fenced, listed in the manifest and counted against the cap, and an empty
+//! receipt adds nothing.
 
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, Polarity, SignalBody};

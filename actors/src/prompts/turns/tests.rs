@@ -1,4 +1,4 @@
-//! What a model is told of its flaws.
+//! Tests of the feedback that a model gets about its violations.
 
 use anthill_contracts::job::task::ReasonCode;
 

@@ -1,4 +1,4 @@
-//! What the end of a check's program says of the work, and when it says nothing.
+//! Tests of deriving a verdict from a check program's exit, and of exits that give none.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,4 +1,4 @@
-//! Gates come before similarity.
+//! Tests that admission gates take precedence over similarity.
 
 use anthill_contracts::job::shape::Sensitivity;
 

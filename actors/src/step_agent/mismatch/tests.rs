@@ -1,4 +1,4 @@
-//! A mismatch names the first place that differs.
+//! Tests that a mismatch names the first location that differs.
 
 use serde_json::json;
 

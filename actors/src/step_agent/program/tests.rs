@@ -1,4 +1,4 @@
-//! What is said of a program that fails, or does not keep to the protocol.
+//! Tests of the errors for a program that fails or violates the protocol.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A request waits for the journal before it goes out.
+//! Tests that a model request is journaled before it is sent.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::model::AtOnce;

@@ -1,4 +1,4 @@
-//! The report of an agent that panics.
+//! Tests of the report of an agent that panics.
 
 use super::*;
 

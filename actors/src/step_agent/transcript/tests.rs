@@ -1,4 +1,4 @@
-//! What an agent that begins anew would not be told by its own turns, and which of its answers still count.
+//! Tests of the context that a restarted agent needs beyond its own turns, and of which recorded answers remain valid.
 
 use anthill_contracts::id::{JobId, ModelName, StepId};
 use anthill_contracts::job::budget::Amount;

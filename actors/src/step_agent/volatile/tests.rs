@@ -1,4 +1,4 @@
-//! Which moments may differ between two runs.
+//! Tests of which timestamps may differ between two runs.
 
 use super::*;
 

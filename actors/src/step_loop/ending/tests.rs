@@ -1,4 +1,5 @@
-//! Each way to end says what would change it, and names a key only where that key was hit.
+//! Tests of the error for each stop reason: it gives a remedy, and names a setting only if that setting's limit was
+//! hit.
 
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::task::ReasonCode;

@@ -1,4 +1,4 @@
-//! When an agent has found enough.
+//! Tests of the limit on searches that find nothing new.
 
 use anthill_contracts::job::document::{Passage, Structure};
 

@@ -1,4 +1,4 @@
-//! Arguments come from where the plan says, and the one call becomes the work.
+//! Tests of a tool node: its arguments come from the sources in the plan, and the call's result is its output.
 
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::plan::NodeKind;

@@ -1,4 +1,4 @@
-//! What is left of a refused answer for another model.
+//! Tests of converting a rejected answer for the next model.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, StepId, TaskId};

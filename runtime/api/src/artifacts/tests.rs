@@ -1,4 +1,4 @@
-//! Subscribers hear of each version once, and versions are told apart by their lines.
+//! Tests that subscribers receive each artifact version once, and of line diffs between versions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A report comes whole, however long it takes, and no tenant asks for many at once.
+//! Tests that a slow audit report arrives complete, and that concurrent audits are limited per tenant.
 
 use anthill_contracts::id::TenantId;
 

@@ -1,4 +1,4 @@
-//! A bundle is words, and words are short.
+//! Tests of the size limit on uploaded bundles.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Lists of calls are paged to their end, and an approval's body means only what it says.
+//! Tests of paging through calls, and of parsing an approval's body strictly.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! The client against a server that says word for word what a test wants it to say.
+//! Tests of the client against a server with scripted responses.
 
 use std::sync::Mutex;
 

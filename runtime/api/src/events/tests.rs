@@ -1,4 +1,4 @@
-//! Streams of events begin where the client has left off, and end when the run does.
+//! Tests that event streams resume at the client's position and end with the run.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Whatever a part of a request is refused for is told as a problem document.
+//! Tests that extractors report every rejection as a problem document.
 
 use axum::Router;
 use axum::body::Body;

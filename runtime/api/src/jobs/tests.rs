@@ -1,4 +1,4 @@
-//! Pages have their bounds, bodies their hashes, and submissions their keys.
+//! Tests of the job routes: page limits, blob caching by `ETag`, and idempotency keys.
 
 use std::sync::Arc;
 

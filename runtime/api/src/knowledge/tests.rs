@@ -1,4 +1,4 @@
-//! What the routes to the knowledge refuse before the knowledge is asked.
+//! Tests of requests that the knowledge routes reject before querying the knowledge actor.
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::ports::identity::Caller;

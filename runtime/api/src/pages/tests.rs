@@ -1,4 +1,4 @@
-//! Lists are walked without a gap, also where rows come and go meanwhile.
+//! Tests that pagination skips no row, even if rows are added or removed between pages.
 
 use anthill_contracts::codes;
 

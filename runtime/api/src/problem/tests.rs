@@ -1,4 +1,4 @@
-//! Each code has a status, and an answer says who has to act.
+//! Tests that each error code has an HTTP status, and that a problem names who must act.
 
 use super::*;
 use crate::testing::Answered;

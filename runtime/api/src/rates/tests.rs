@@ -1,4 +1,4 @@
-//! Who sends too many requests waits, and only that caller; who sends none is forgotten.
+//! Tests of per-caller rate limits and of evicting idle callers.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! What was done is not done again, whatever becomes of connections; what was not done can be tried again.
+//! Tests of idempotency keys: a completed request is not repeated, even after a disconnect, and one that did not
+//! complete can be retried.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The table is served as it is described: its roles bind, its bounds hold, and its document says what there is.
+//! Tests that the route table's roles and limits are enforced, and that its API description matches it.
 
 use std::io;
 use std::sync::Arc;

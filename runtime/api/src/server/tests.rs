@@ -1,4 +1,4 @@
-//! Who comes in, how many at once, and for how long; on sockets where these make the difference.
+//! Tests of the server's authentication, concurrency limits and timeouts, over real sockets if these matter.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! What one tenant takes is missing to no other one, and is there again when it is given back.
+//! Tests that each tenant has its own permits, which are reusable once released.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A call that may have done its work is not told as one that has failed.
+//! Tests that a call with an unknown outcome is not reported as failed.
 
 use anthill_contracts::ports::tool::ToolOutput;
 

@@ -1,4 +1,4 @@
-//! Periods hold every task once, in the order of time and apart by group.
+//! Tests that periods contain each task once, in chronological order and separated by group.
 
 use super::*;
 

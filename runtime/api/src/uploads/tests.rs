@@ -1,4 +1,4 @@
-//! Archives come in as they are, up to the bound.
+//! Tests that archives pass through unchanged, up to the size limit.
 
 use futures::TryStreamExt as _;
 use futures::stream;

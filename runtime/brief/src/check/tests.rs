@@ -1,4 +1,4 @@
-//! The checks on work that is in order but for one thing.
+//! Tests of the checks, each on work with a single defect.
 
 use anthill_contracts::job::document::Place;
 use proptest::prelude::*;

@@ -1,4 +1,5 @@
-//! Answers to bodies: what is accepted, what is refused and in which words, and that what is composed stands.
+//! Tests of composing artifacts from answers: accepted answers, the messages for rejected ones, and that the results
+//! pass the checks.
 
 use std::collections::BTreeSet;
 

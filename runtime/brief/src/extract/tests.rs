@@ -1,4 +1,4 @@
-//! The extractive provider answers every kind of matter, the same way each time.
+//! Tests that the extractive provider answers every kind of request deterministically.
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::document::{Passage, Structure};

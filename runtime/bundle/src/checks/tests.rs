@@ -1,4 +1,4 @@
-//! Quotations and known answers, over documents that hold one sentence each.
+//! Tests of the quotation and known-answer checks, on documents of one sentence each.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What does not fit is told, and an answer of any size is answered shortly.
+//! Tests that contract violations are reported, and limited in number and length.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Folders with mistakes, each told in one line.
+//! Tests of invalid bundle folders: each error is reported in one line.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A template writes no more than it may.
+//! Tests of the limit on a template's output.
 
 use std::io::Write as _;
 

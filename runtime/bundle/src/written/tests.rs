@@ -1,4 +1,4 @@
-//! One line per way of writing a file wrongly.
+//! Tests of the one-line error for each kind of malformed file.
 
 use anthill_contracts::job::spec::JobSpec;
 

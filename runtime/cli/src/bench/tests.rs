@@ -1,4 +1,4 @@
-//! The figures are computed right, and a small bench runs.
+//! Tests of the benchmark statistics, and a smoke test of the benchmarks.
 
 use super::*;
 

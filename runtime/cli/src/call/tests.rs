@@ -1,4 +1,4 @@
-//! A printed command is one that a shell takes as it stands.
+//! Tests that printed commands can be pasted into a shell unchanged.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The message after an answer.
+//! Tests of the message printed after an approval is answered.
 
 use super::*;
 use crate::view::call::tests::refund;

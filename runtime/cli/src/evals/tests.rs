@@ -1,4 +1,4 @@
-//! Evals as people write them.
+//! Tests of loading eval files.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! A brief as files.
+//! Tests of exporting a brief to files.
 
 use anthill_brief::brief::Brief;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt};

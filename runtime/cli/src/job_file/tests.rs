@@ -1,4 +1,4 @@
-//! Job files with flags beside them, right and wrong.
+//! Tests of loading valid and invalid job files together with flags.
 
 use std::fs;
 

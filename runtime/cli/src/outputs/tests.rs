@@ -1,4 +1,5 @@
-//! Folders are remembered once, by what they held first, and the record stays small, moves, and is read in its older form.
+//! Tests of the record of output folders. Each folder is recorded once, according to its initial contents. The record
+//! stays small, can be moved, and is still read in its legacy format.
 
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::job::spec::InputSpec;

@@ -1,4 +1,4 @@
-//! What stands at a target, and what becomes of it.
+//! Tests of writing to each kind of target: files, links, devices, sockets and standard streams.
 
 use std::io::Read as _;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! Pages say what they must. That they are those of the rules is a house rule.
+//! Tests that alert pages have their required sections. A repository-wide test checks that they match the alert rules.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Codes are unique and their pages say what they must.
+//! Tests that error codes are unique and that their pages have the required sections.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Errors that say how many files may be open, however deep they lie.
+//! Tests of detecting file descriptor exhaustion in nested errors, and of redacting and serializing user errors.
 
 use std::{fmt, io};
 

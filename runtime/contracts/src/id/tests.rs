@@ -1,4 +1,4 @@
-//! Ids print, parse, encode and derive as promised.
+//! Tests of printing, parsing, encoding and deriving ids.
 
 use super::*;
 

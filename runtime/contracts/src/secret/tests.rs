@@ -1,4 +1,4 @@
-//! A reference is read and written, and anything else is refused without being told.
+//! Tests that secret references round-trip, and that invalid input is rejected without being echoed.
 
 use super::*;
 

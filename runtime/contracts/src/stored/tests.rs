@@ -1,4 +1,5 @@
-//! Records of this version decode, those of a newer one are refused as newer, and anything else is damage.
+//! Tests of decoding stored records: current ones decode, newer ones are rejected as too new, and anything else is
+//! corrupt.
 
 use serde::Deserialize;
 use serde_json::json;

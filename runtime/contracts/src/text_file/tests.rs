@@ -1,4 +1,4 @@
-//! Marks and encodings of files that people write.
+//! Tests of byte order marks and encodings in text files.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What counts as a `traceparent`, and which span a call has.
+//! Tests of parsing a `traceparent` and of deriving span ids.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The program's own bundle goes the way of a stranger's.
+//! Tests that the built-in bundle passes the same validation as any other, and of the cache of parsed bundles.
 
 use std::fs;
 

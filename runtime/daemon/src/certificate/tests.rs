@@ -1,4 +1,4 @@
-//! What of a certificate is refused, and when its operator hears of it.
+//! Tests of certificate validation, reloading and expiry warnings.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,5 @@
-//! The file in `config/` says what the code does; wrong values are refused in one line.
+//! Tests that the file in `config/` matches the defaults in the code, and that invalid values are rejected with a
+//! one-line error.
 
 use std::collections::BTreeSet;
 

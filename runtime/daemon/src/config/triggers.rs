@@ -225,7 +225,7 @@ impl TriggerConfig {
 
 #[cfg(test)]
 mod tests {
-    //! The keys for a trigger's conversation.
+    //! Tests of a trigger's conversation settings.
 
     use super::*;
 

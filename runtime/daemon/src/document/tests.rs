@@ -1,4 +1,4 @@
-//! How long a file may be that a person wrote.
+//! Tests of the size limit on user-written files.
 
 use anthill_contracts::codes;
 use serde_json::{Value, json};

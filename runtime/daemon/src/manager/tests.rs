@@ -1,4 +1,4 @@
-//! What stands in the environment, and what comes out of the socket.
+//! Tests of the systemd notifier: the environment variables that it reads, and the datagrams that it sends.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Panics of the process are counted, also of threads that nothing waits for.
+//! Tests that panics are counted, also in detached threads.
 
 use std::panic::{catch_unwind, set_hook, take_hook};
 

@@ -1,4 +1,4 @@
-//! What a process is told that may open too few files.
+//! Tests of handling the limit on open files.
 
 use super::{NEEDED, WANTED_MAX, verdict, wanted, within_quarter};
 

@@ -1,4 +1,4 @@
-//! Bounds of what is read.
+//! Tests of the size limits on reading files.
 
 use std::path::PathBuf;
 

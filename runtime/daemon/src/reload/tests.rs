@@ -1,4 +1,4 @@
-//! What counts at once, and what waits for a restart.
+//! Tests of which settings a reload applies and which need a restart.
 
 use anthill_contracts::job::budget::Millis;
 use anthill_models::{ProviderConfig, ProviderKind};

@@ -1,4 +1,4 @@
-//! What is told of a configuration that names what is not there.
+//! Tests of the warnings about configured paths that do not exist.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What the configuration says of turns, and how tenants share a provider that bears less than they ask of it.
+//! Tests of deriving concurrency limits from the configuration, and of tenants sharing an overloaded provider.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Numbers as people read them.
+//! Tests of human-readable formatting.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Documents are cut between passages, and nothing is lost or doubled.
+//! Documents are split between passages, without losing or duplicating text.
 
 use anthill_contracts::job::document::SkipReason;
 

@@ -1,4 +1,4 @@
-//! Decoded text leads back to the bytes that it came from.
+//! Positions in decoded text map back to byte offsets in the source.
 
 use super::*;
 

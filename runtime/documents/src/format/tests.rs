@@ -1,4 +1,4 @@
-//! A file's kind follows from its name, and from its content where that says nothing.
+//! A file's kind is detected from its name, or from its content if the name is inconclusive.
 
 use super::*;
 

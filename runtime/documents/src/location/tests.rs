@@ -1,4 +1,4 @@
-//! A quotation is named by the parts that hold its first and its last byte.
+//! A quotation's location names the parts that contain its first and last byte.
 
 use super::*;
 

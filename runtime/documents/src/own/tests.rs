@@ -1,4 +1,4 @@
-//! What was written by the program is told from what lies beside it.
+//! The program's own output is distinguished from neighbouring files.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Every kind of document gives its prose, and nothing but its prose.
+//! Extraction of prose, and only prose, from every kind of document.
 
 use super::*;
 use crate::format::Format;

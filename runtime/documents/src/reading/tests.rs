@@ -1,4 +1,4 @@
-//! The readers by themselves do what they do for files.
+//! The pure reader functions behave as they do when reading files.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Rendered text keeps true places.
+//! Rendered text retains correct source offsets.
 
 use super::*;
 

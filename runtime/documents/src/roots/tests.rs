@@ -1,4 +1,4 @@
-//! No path leads out of the inputs.
+//! No path can escape the inputs.
 
 use std::fs;
 

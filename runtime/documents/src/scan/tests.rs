@@ -1,4 +1,4 @@
-//! A scan knows headings, and says why a file is no document.
+//! A scan records the heading of each segment, or the reason why a file is skipped.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Text is told from other bytes, and one encoding from the other.
+//! Detection of binary files and of text encodings.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tables as people save them.
+//! Reading tables in the formats that users save them in.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The documents of the main example, which a stranger sees first.
+//! The documents of the main example, which new users see first.
 
 use anthill_contracts::job::document::DocumentKind;
 use anthill_contracts::job::spec::JobSpec;

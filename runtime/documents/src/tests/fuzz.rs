@@ -1,9 +1,9 @@
-//! Any text whatever: the readers and the finder do not panic, name places that are there, and their work is bounded by
-//! the length of the text.
+//! Fuzz tests: for any text, the readers and the quotation finder do not panic, return valid ranges, and do work
+//! bounded by the length of the text.
 //!
-//! Random bytes are hardly ever a tag or a fence, so each input is taken twice: as it is, and as a list of [`PIECES`].
-//! `cargo test` runs a moment on random bytes and on the corpus beside this file; `docs/contributing.md` says how to run them
-//! for longer, and guided by coverage.
+//! Random bytes rarely form a tag or a fence, so each input is used twice: as is, and as a list of [`PIECES`].
+//! `cargo test` runs briefly on random bytes and on the corpus next to this file. See `docs/contributing.md` for
+//! longer, coverage-guided runs.
 
 use anthill_text::fold::Folded;
 

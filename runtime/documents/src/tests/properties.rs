@@ -1,4 +1,4 @@
-//! What holds for any document, whatever it consists of.
+//! Properties that hold for arbitrary documents.
 
 use anthill_kit::extent::extent;
 use anthill_text::fold::Folded;

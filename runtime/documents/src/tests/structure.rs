@@ -1,4 +1,4 @@
-//! The structure of passages survives cuts, and rows can be quoted.
+//! The structure of passages is preserved across splits, and rows can be quoted.
 
 use anthill_contracts::job::document::Structure;
 

@@ -1,4 +1,4 @@
-//! A search through a file ends, whatever the file repeats.
+//! A search through a file terminates, however repetitive the file is.
 
 use std::io::{Seek as _, Write as _};
 

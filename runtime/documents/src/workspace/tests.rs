@@ -1,4 +1,4 @@
-//! Trees on disk, merged, and as patches that git judges.
+//! Workspace trees: scanning them from disk, merging them, and producing patches that are validated with git.
 
 use std::fs;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! A request is rejected, or can be shown and sent on as valid JSON.
+//! Fuzz test: a request is either rejected, or can be displayed and forwarded as valid JSON.
 
 use anthill_kit::mutation::mutated;
 

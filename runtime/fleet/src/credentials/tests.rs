@@ -1,4 +1,5 @@
-//! Who is let in, and what both sides are told; what survives a restart, and what a daemon hears of commands.
+//! Tests of node authentication and the errors on both sides, of persistence across restarts, and of a daemon reloading
+//! changes made by commands.
 
 use std::fs;
 

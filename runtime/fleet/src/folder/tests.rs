@@ -1,4 +1,4 @@
-//! Files are for their owner alone, whole, and not endless.
+//! Tests that credential files are private, written atomically and limited in size.
 
 use std::fs::{self, File, Permissions};
 

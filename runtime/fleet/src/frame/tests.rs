@@ -1,4 +1,4 @@
-//! What goes over a link comes as it went, and nothing that comes can do harm.
+//! Tests that link frames round-trip, and that malformed input is harmless.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::job::budget::Millis;

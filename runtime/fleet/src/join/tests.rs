@@ -1,4 +1,5 @@
-//! Nodes join over TLS on this machine. One that is refused is told the reason, and so is the keeper.
+//! Tests of joining a fleet over TLS on localhost. Both a rejected node and the node with the certificate authority get
+//! the reason.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! A connection whose other end does as it likes.
+//! Tests of a link to a misbehaving peer.
 
 use std::time::Duration;
 

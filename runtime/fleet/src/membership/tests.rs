@@ -1,4 +1,4 @@
-//! The machine by itself, and five of them over a network that breaks connections.
+//! Tests of the membership state machine, alone and as five nodes on a network that drops connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

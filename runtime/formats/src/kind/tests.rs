@@ -1,4 +1,4 @@
-//! Tests of recognition.
+//! Tests of file type detection.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Messages wait for what they may tell of, in order, and not without end.
+//! Tests that outgoing messages wait, in order and in a bounded queue, until the facts that they may refer to are
+//! durable.
 
 use anthill_contracts::knowledge::signal::Origin;
 use anthill_signals::facts::fact::Stamp;

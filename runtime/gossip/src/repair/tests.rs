@@ -1,4 +1,4 @@
-//! How much one message of a check may tell and ask for.
+//! Tests of the limits on a single repair message.
 
 use super::*;
 

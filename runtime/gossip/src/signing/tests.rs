@@ -1,4 +1,5 @@
-//! What a liar can do among nodes that sign: nothing in the name of another one, and in its own only once.
+//! Tests of a malicious node in a fleet that signs its facts: it cannot impersonate another node, and its first
+//! contradiction convicts it.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{BundleClass, Polarity, Proposal, SignalBody, Trigger};

@@ -1,4 +1,4 @@
-//! The edge of a node: what leaves it, what is let in, and what is counted.
+//! Tests of a node's boundary: the facts that it sends, accepts and counts.
 
 use super::*;
 

@@ -1,7 +1,7 @@
-//! Programs of two versions in one fleet: what the newer ones say to each other comes through the older one unharmed.
+//! Tests of a mixed-version fleet: facts between newer nodes pass through an older node unchanged.
 //!
-//! The newer program is this one and a reading of kind 7, which this one does not know: so it is this one that is the
-//! older. Nothing but the older one connects the newer ones.
+//! This build acts as the older version. The newer one is simulated by this build plus a reader for the unknown kind 7.
+//! The newer nodes are connected only through the older one.
 
 use anthill_signals::facts::codec::bytes::{ByteReader, put_count};
 use anthill_signals::facts::codec::{self, Packer};

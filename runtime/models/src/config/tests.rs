@@ -1,4 +1,4 @@
-//! The configuration of models reads as people write it, and refuses what it does not know.
+//! Tests of parsing and validating the model configuration.
 
 use anthill_contracts::job::budget::{Millis, Usd};
 

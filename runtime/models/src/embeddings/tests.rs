@@ -1,4 +1,4 @@
-//! The client against a small server: batches, what is refused of an answer, tries, and that keys stay secret.
+//! Tests of the embeddings client against a mock server: batching, response validation, retries and key redaction.
 
 use std::io::Write;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! The bound of a request counts everything that is sent.
+//! Tests of a request's worst-case estimate, and of detecting truncated prompts.
 
 use anthill_contracts::ports::model::{AnswerSchema, Message, ModelRequest, Price, Usage};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! How many answers are worked on at once.
+//! Tests of the limit on concurrently computed answers.
 
 use super::{CONCURRENCY_MAX, at_once};
 

@@ -1,4 +1,4 @@
-//! Names lead to providers, and unknown ones to a useful refusal.
+//! Tests of resolving model names to providers, and of the error for an unknown name.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! All protocols against a small server: streams, tools, usage, and every way to fail.
+//! Tests of all protocols against a mock server: streams, tools, usage and failures.
 
 mod charges;
 mod faults;

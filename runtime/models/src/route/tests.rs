@@ -1,4 +1,4 @@
-//! Ways to providers from variables and keys.
+//! Tests of choosing proxies and CA files from environment variables and the configuration.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! Scripts answer by their rules, in order, and refuse what they forgot.
+//! Tests that scripts apply their rules in order, and reject requests that match no rule.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Names without actors.
+//! Tests of the name registry, without actors.
 
 use super::*;
 

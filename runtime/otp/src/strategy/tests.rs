@@ -1,4 +1,5 @@
-//! The machine alone: cases by hand, against a reference model of OTP, and under random weather.
+//! Tests of the supervision state machine alone: explicit cases, comparison with a reference model of OTP, and random
+//! faults.
 
 mod cases;
 mod compare;

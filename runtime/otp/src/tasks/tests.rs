@@ -1,4 +1,4 @@
-//! Tasks that panic, return, or go on for ever.
+//! Supervision of tasks that panic, return or run forever.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};

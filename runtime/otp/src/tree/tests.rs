@@ -1,4 +1,4 @@
-//! The shell on real ractor actors: on a paused clock, except where a thread must really be blocked.
+//! Tests of the shell on real ractor actors. The clock is paused, unless a test needs to block a thread.
 
 mod counting;
 mod defects;

@@ -1,4 +1,4 @@
-//! The conformance suite, unknown commits, tampering and the import, on a real server.
+//! The control store on a real server: conformance, commits with an unknown outcome, tampering and import.
 
 use std::sync::Arc;
 use std::time::Duration;

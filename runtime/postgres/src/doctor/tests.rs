@@ -1,4 +1,4 @@
-//! The warnings for each setup of a server.
+//! Warnings about the server's configuration.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The conformance suite on two nodes, and what only a database with caches does.
+//! The conformance suite on two nodes, and behaviour specific to a database with per-node caches.
 
 use std::fs;
 use std::path::Path;

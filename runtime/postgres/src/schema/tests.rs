@@ -1,4 +1,4 @@
-//! Creating the schema, and agreeing on formats.
+//! Schema creation and format negotiation.
 
 use anthill_kit::postgres::Postgres;
 

@@ -1,6 +1,7 @@
-//! The rate of journal appends, against a plain batched `INSERT` of the same bytes into a table with the same key.
+//! Benchmark of journal appends against a plain batched `INSERT` of the same bytes into a table with the same key.
 //!
-//! `tests/lab/cluster/measure.py` runs it. Both sides keep the same number of frames in flight, and take turns in short slices.
+//! `tests/lab/cluster/measure.py` runs it. Both sides keep the same number of frames in flight, and alternate in short
+//! time slices.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! URLs as people write them.
+//! Parsing of database URLs.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A program that is `strict` runs where everything holds, and any other one runs everywhere.
+//! A `strict` program runs only if every restriction can be enforced. Other programs run on any machine.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Advice follows the symptoms, and is absent where the sandbox cannot be the cause.
+//! Hints match the symptom, and are omitted if the sandbox cannot be the cause.
 
 use super::*;
 

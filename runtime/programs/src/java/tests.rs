@@ -1,4 +1,4 @@
-//! Java's options and its notice about them.
+//! The options passed to Java, and removal of the notice that it prints about them.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The limit and the usage are read from both versions of cgroups.
+//! Reading the memory limit and usage from cgroups v1 and v2.
 
 use super::*;
 

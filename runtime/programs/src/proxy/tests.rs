@@ -1,4 +1,4 @@
-//! The proxy checks every request, and nothing of it outlives its owner.
+//! The proxy checks every request, and closes all its connections when dropped.
 
 use std::net::SocketAddr;
 

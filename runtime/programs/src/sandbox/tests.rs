@@ -1,4 +1,4 @@
-//! Rules name as few places as possible, and the filter enforces what an older Landlock cannot.
+//! Sandbox rules cover as few paths as possible, and the seccomp filter enforces what an older Landlock cannot.
 
 use std::process::{Command, Stdio};
 

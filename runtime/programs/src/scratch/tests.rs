@@ -1,4 +1,4 @@
-//! Folders of programs are private, lie apart from each other, and all go.
+//! Scratch directories are private, isolated from each other and always removed.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A first line yields its interpreter or its defect.
+//! Parsing of shebang lines into an interpreter or a problem.
 
 use super::*;
 

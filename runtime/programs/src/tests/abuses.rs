@@ -1,4 +1,5 @@
-//! Programs that try to reach beyond what they may do. None gets out, and what takes too much is ended and named.
+//! Programs that try to exceed their permissions or limits. None escapes the sandbox, and one that exceeds a limit is
+//! killed and reported.
 
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener, UdpSocket};

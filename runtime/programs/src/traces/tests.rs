@@ -1,4 +1,5 @@
-//! An insider that is confined with no program could signal every process of the user, so there must be none.
+//! An `Insider` thread must not exist outside a program's sandbox, because it could then signal every process of the
+//! user.
 
 use std::process::{Command, Stdio};
 

@@ -1,4 +1,5 @@
-//! What the processes of a program take is added up, too much of it is named, and what has left them is found again.
+//! The watchdog sums a program's resource usage, reports exceeded limits, and finds processes that left the program's
+//! group.
 
 use super::*;
 

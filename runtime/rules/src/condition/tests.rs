@@ -1,4 +1,4 @@
-//! Conditions mean what their author expects, fail on wrong types, and have a bounded cost.
+//! Conditions have the expected semantics, fail on wrong types, and have a bounded cost.
 
 use std::collections::BTreeSet;
 use std::thread;

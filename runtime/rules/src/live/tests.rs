@@ -1,4 +1,4 @@
-//! Decisions through the ports: how rules and defaults combine, and what a replacement changes.
+//! Policy decisions through the ports: how rules and defaults combine, and the effect of replacing the policy.
 
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::call::Decision::{self, Allow, Ask, Deny};

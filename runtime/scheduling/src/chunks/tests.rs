@@ -1,4 +1,4 @@
-//! Nodes that share a budget through one row: they never exceed it, and can use all of it.
+//! Nodes that share a budget through one row never exceed it, and can use all of it.
 
 use anthill_contracts::job::budget::{Limits, Usd};
 use proptest::prelude::*;

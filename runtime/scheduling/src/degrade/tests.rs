@@ -1,4 +1,4 @@
-//! Levels over time: up when a limit was reached for long enough, down when all was well for longer.
+//! Degradation levels rise after sustained overload, and fall after a longer healthy period.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Keys are read as they were made, and no letter of one can be wrong unnoticed.
+//! API keys round-trip, and any wrong character is detected.
 
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -1,4 +1,4 @@
-//! When a node trusts its lease, and when it expires another.
+//! Validity of a node's own lease, and expiry of its peers.
 
 use anthill_contracts::ports::cluster::Heartbeat;
 use anthill_contracts::ports::control::ControlSpace;

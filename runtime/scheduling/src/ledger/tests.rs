@@ -1,4 +1,5 @@
-//! The ledger by example, and against a model that recounts everything from the list of what was done.
+//! Example-based tests of the budget ledger, and a comparison with a model that recomputes every total from the list of
+//! operations.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::Usd;

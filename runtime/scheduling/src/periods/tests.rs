@@ -1,4 +1,4 @@
-//! Which calls fit, and that no sum goes above its limit, however calls begin, end and break off.
+//! Period budgets: admission of calls, and totals that stay within their limits however calls start, finish or abort.
 
 use anthill_contracts::job::budget::Usd;
 use proptest::prelude::*;

@@ -1,4 +1,5 @@
-//! Turns by example, in simulations of hours, and against a model that recounts what is held from a list.
+//! Tests of the fair queue: examples, simulations of several hours, and a comparison with a model that recounts the
+//! held slots from a list.
 
 use proptest::prelude::*;
 

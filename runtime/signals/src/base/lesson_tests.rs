@@ -1,4 +1,4 @@
-//! Selection, credit and corrections of lessons, as an outside agent meets them.
+//! Selection, credit and correction of lessons, as seen by an external agent.
 
 use anthill_contracts::id::{JobId, ReceiptId, TenantId};
 use anthill_contracts::knowledge::external::{Proposed, RecallQuery};

@@ -1,4 +1,4 @@
-//! The machine as a whole: what it shows, what it learns, and what it tells.
+//! End-to-end tests of the knowledge base: recall, learning and sharing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

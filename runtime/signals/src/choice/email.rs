@@ -176,7 +176,7 @@ fn words(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    //! E-mails in the forms in which tasks have them.
+    //! Tests on emails as they appear in tasks.
 
     use super::*;
 

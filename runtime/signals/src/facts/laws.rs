@@ -1,13 +1,14 @@
-//! The laws of merging as a hunt: random schedules of a small fleet, after which every replica must hold the same bytes
-//! and read the same numbers.
+//! Randomized test of the merge laws: after any schedule of a small fleet, all replicas must hold the same bytes and
+//! compute the same numbers.
 //!
-//! A schedule has everything that a network and a machine do to facts: loss, duplication, disorder, answers cut short,
-//! clocks that differ by seconds, crashes, tombstones on signals, and collecting in between. Its clock runs so fast that
-//! entries fade while it goes on. After a fair schedule, asking by versions alone must make the replicas equal. A foul
-//! one also has what versions cannot heal: nodes that leave for good, lost counts, revoked origins, clocks that are
-//! minutes ahead, and origins that sign two values under one stamp; there, ranges may be compared afterwards. The same
-//! goes for a signal that one replica has dropped as retired and another brings to life again: whether a signal is
-//! retired is no matter of its fact alone. So of the fair schedules, the long ones propose no signals.
+//! A schedule includes loss, duplication, reordering, truncated replies, clock skew of seconds, crashes, tombstones on
+//! signals and garbage collection. Its clock runs fast enough for entries to expire during the run.
+//!
+//! After a *fair* schedule, pulling by version alone must make the replicas equal. A *foul* schedule adds faults that
+//! versions cannot repair: nodes that leave permanently, lost counters, revoked origins, clocks that are minutes ahead,
+//! and origins that sign two values under one stamp. It may therefore end with a comparison of ranges. The same is
+//! needed if one replica drops a retired signal and another revives it, because retirement does not depend on the
+//! signal's fact alone. Long fair schedules therefore propose no signals.
 
 mod board;
 

@@ -1,4 +1,4 @@
-//! A body is read as it was kept, or not at all.
+//! A stored bundle is read back intact or not at all.
 
 use super::*;
 

@@ -1,6 +1,7 @@
-//! Golden frames: what was ever written must decode for ever.
+//! Golden frames: every frame ever written must stay decodable.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p anthill-store golden` writes the samples of the base format again, and those of later formats that have no file.
+//! `UPDATE_GOLDEN=1 cargo test -p anthill-store golden` regenerates the samples of the base format, and writes any
+//! missing samples of later formats.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

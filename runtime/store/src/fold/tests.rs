@@ -1,4 +1,4 @@
-//! The fold's rules that the suite does not reach.
+//! Rules of the fold that the conformance suite does not cover.
 
 use std::sync::Arc;
 

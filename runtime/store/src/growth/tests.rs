@@ -1,4 +1,4 @@
-//! What is left to a follower that falls behind.
+//! Behaviour of the change feed when its consumer falls behind.
 
 use super::*;
 use crate::journal::{FrameHeader, GENESIS};

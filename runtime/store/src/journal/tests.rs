@@ -1,4 +1,4 @@
-//! The verdicts against a model, and what the chain covers.
+//! Admission of appends, checked against a model, and the coverage of the hash chain.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,5 @@
-//! Memory keeps what every store of knowledge must keep; it has no restart to survive.
+//! The in-memory knowledge store passes the conformance suite. Reopening is a no-op, because it has no persistent
+//! state.
 
 use std::sync::Arc;
 

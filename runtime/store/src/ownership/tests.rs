@@ -1,4 +1,4 @@
-//! The tables in memory pass the conformance suite.
+//! The in-memory coordinator passes the conformance suite.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The newest bodies are found, the oldest make room.
+//! The blob cache retains the newest blobs and evicts the oldest.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The engine against its suite, and what is particular to it: files, locks, damage, death.
+//! The conformance suite, and behaviour specific to this engine: files, locks, corruption and crashes.
 
 use std::path::Path;
 use std::sync::Arc;

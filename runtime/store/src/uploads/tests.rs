@@ -1,4 +1,4 @@
-//! Archives of callers become folders, and hostile ones become nothing.
+//! Uploaded archives are unpacked into directories, and malicious ones leave nothing behind.
 
 use std::io::Cursor;
 use std::time::SystemTime;

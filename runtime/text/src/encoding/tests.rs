@@ -1,4 +1,4 @@
-//! Text goes into every encoding and comes back, and leads back to its bytes.
+//! Text round-trips through every encoding, and decoded positions map back to byte offsets.
 
 use super::*;
 

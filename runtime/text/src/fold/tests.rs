@@ -1,4 +1,4 @@
-//! Folded text is plain, and every sign knows where it came from.
+//! Folding normalizes text, and maps each character back to its source range.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What is cut says so, and is no longer than its bound.
+//! Truncated text ends with an ellipsis and fits its limit.
 
 use super::*;
 

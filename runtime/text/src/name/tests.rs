@@ -1,4 +1,4 @@
-//! A file is found by what it is called, in whatever form.
+//! File names are resolved despite differences in case, Unicode form, quoting and path prefix.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests of the rules alone. Nothing is requested.
+//! Tests of the network rules alone. No requests are sent.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What a text has in common with a question.
+//! Word overlap between a text and a question.
 
 use super::*;
 

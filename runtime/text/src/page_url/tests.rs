@@ -1,4 +1,4 @@
-//! Arguments stay in their places, and only listed hosts are asked.
+//! Arguments cannot change the structure of a URL, and only listed hosts may be requested.
 
 use serde_json::json;
 

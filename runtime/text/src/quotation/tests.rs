@@ -1,4 +1,4 @@
-//! The same words are found in any form, and other words are not.
+//! Quotations match across equivalent forms of the same words, but never match different words.
 
 use proptest::prelude::*;
 

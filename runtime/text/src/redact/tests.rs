@@ -1,4 +1,4 @@
-//! A secret is found however it is written, and nothing else is touched.
+//! Secrets are redacted in any encoding, and other text is unchanged.
 
 use super::*;
 

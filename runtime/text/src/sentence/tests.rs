@@ -1,4 +1,4 @@
-//! Sentences end where their language ends them.
+//! Sentence splitting follows the punctuation of each language.
 
 use super::*;
 

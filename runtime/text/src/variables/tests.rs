@@ -1,4 +1,4 @@
-//! The forms of variables.
+//! Syntax and expansion of variable references.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Terms are what a text is about, whatever its script, its form and the ending of its words.
+//! Extraction of search terms across scripts, Unicode forms and word endings.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tools answer or refuse; they never fail their caller.
+//! Tools report errors in their output, and never fail their caller.
 
 use std::fs;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The lead carries jobs out, and resumes them from every frame of their journals.
+//! The lead runs jobs, and resumes them from every frame of their journals.
 
 mod beginning;
 mod ladder;

@@ -1,4 +1,4 @@
-//! Retries back off and end, and sooner if they cost money.
+//! Provider retries back off and are limited, with a lower limit if they cost money.
 
 use super::*;
 

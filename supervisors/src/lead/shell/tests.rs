@@ -1,4 +1,4 @@
-//! How much may wait for a lead, and how long a lead waits for the knowledge.
+//! Limits on a lead's mailbox and on its retries of an unavailable knowledge actor.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Which bundles are held ready.
+//! The cache of loaded bundles.
 
 use super::*;
 

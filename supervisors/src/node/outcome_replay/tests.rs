@@ -1,4 +1,4 @@
-//! How much is told of earlier jobs, and how long a node that stops waits for it.
+//! Limits on replaying the outcomes of earlier jobs, and on how long a stopping node waits for the replay.
 
 use anthill_contracts::id::{ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::event::JobEvent;

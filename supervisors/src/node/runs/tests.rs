@@ -1,4 +1,4 @@
-//! Runs that begin, end without a word in their journal, and do not begin any more.
+//! The run registry: starting runs, remembering outcomes that were not journaled, and rejecting runs after closing.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;

@@ -1,4 +1,5 @@
-//! A guard between knowledge and executor: a contributed one blocks, a revoked one does not, a stale one lifts itself.
+//! Guards across the knowledge actor and the executor: a contributed guard blocks, a revoked one does not, and a stale
+//! one is lifted by probes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Watchers read the same frames, whatever page each of them is in and whatever is kept.
+//! Watchers read the same frames, regardless of their current page and the cache's contents.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::event::JobEvent;

@@ -1,4 +1,5 @@
-//! Three servers that receive writes, one per effect class. They inject faults, ask for kills, and count what took effect.
+//! Three servers that receive writes, one per effect class. They inject faults, request daemon kills, and count the
+//! writes that took effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! The shop, the provider and the receiver of webhooks. The model pays for an order, ships it, and reports.
+//! Mocks of the shop, the provider and the webhook receiver. The model pays for an order, ships it, and reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;

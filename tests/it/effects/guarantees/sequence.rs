@@ -1,4 +1,4 @@
-//! One sequence: random actions, and then a person who brings every job to its end.
+//! One sequence: random actions, after which a simulated operator drives every job to its end.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,4 +1,5 @@
-//! A sequence over teams that restart, conversations with interrupts, keyed tables and erasures, whose agents reword their writes.
+//! A sequence that covers team restarts, interrupted conversations, keyed tables and erasures, with agents that reword
+//! their writes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The smallest valid PDF, workbook and mail.
+//! Minimal valid PDF, workbook and email files.
 
 use std::fmt::Write as _;
 use std::io::{Cursor, Write as _};

@@ -1,4 +1,4 @@
-//! One wrong lesson harms at most 15 of 150 rows, whichever path has written it.
+//! One wrong lesson harms at most 15 of 150 rows, regardless of its source.
 
 use anthill_kit::model_server::Protocol;
 use anthill_kit::reading_model::{Act, Reading};

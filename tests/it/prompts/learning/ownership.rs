@@ -1,4 +1,4 @@
-//! People see, correct and edit what was learned.
+//! Users can inspect, correct and edit lessons.
 
 use anthill_kit::cluster::Cluster;
 use anthill_kit::model_server::Protocol;

@@ -1,5 +1,5 @@
-//! The daemon's description of itself, held against it by programs that we did not write: one knows what an `OpenAPI`
-//! document is, the other makes requests of it and compares each answer with what was promised.
+//! Checks the daemon's `OpenAPI` document with third-party tools: one validates the document, and the other generates
+//! requests from it and checks each response against it.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! The alerts and the dashboard of a cluster, on two real nodes of which one is cut off from the database.
+//! Tests of the cluster alerts and dashboard, on two real nodes of which one loses its database connection.
 
 use anthill_kit::cluster::Cluster;
 use anthill_kit::postgres::{Postgres, with_hosts};

@@ -1,7 +1,8 @@
-//! Every alert has fired for real; here those that the drill leaves out.
+//! Fires the alerts that the drill omits, so that every alert is tested with a real fault.
 //!
-//! Their faults come all at once to a few daemons, because most of the time is waiting: a node looks every ten seconds at what its
-//! knowledge is worth. What takes minutes, or a system that is held up, is left to [`super::slow`].
+//! The faults are injected into a few daemons all at once, because most of the time is spent waiting: a node evaluates
+//! the benefit of its knowledge only every ten seconds. Faults that take minutes or need delayed system calls are in
+//! [`super::slow`].
 
 use std::collections::BTreeMap;
 use std::fs;

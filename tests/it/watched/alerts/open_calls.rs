@@ -1,4 +1,5 @@
-//! A job of January 1970 whose calls still wait for a person, because no test can wait for an hour.
+//! Fixture of a job dated January 1970 whose calls still wait for a person. It is backdated because a test cannot wait
+//! for an hour.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Alerts whose faults take minutes, or a system that is slow or refuses: a disk, a link, or threads.
+//! Tests of alerts whose faults take minutes, or need a slow or failing disk, network link or thread.
 //!
-//! `strace` holds up what a thread asks of the system, as a slow disk would, or has it fail. So this takes that program and root, and
-//! is left to `.ci/long`.
+//! `strace` delays a thread's system calls, as a slow disk would, or makes them fail. These tests therefore need
+//! `strace` and root, and run only in `.ci/long`.
 
 use std::fs;
 use std::process::Command;

@@ -1,7 +1,7 @@
-//! Dashboards as the table has them, and the JSON that Grafana reads.
+//! The dashboard model used by the table, and its conversion to Grafana's JSON.
 //!
-//! Two panels differ by a title, a unit and some expressions, and the rest of their JSON is alike: edited by hand, one panel is
-//! left behind. Grafana's own builders are in other languages, and a change of a title would need those.
+//! Panels differ only in title, unit and expressions, so editing their JSON by hand would let them drift apart.
+//! Grafana's own builders are not used, because even changing a title would then need another language's toolchain.
 
 use std::collections::BTreeMap;
 

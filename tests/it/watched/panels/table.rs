@@ -1,7 +1,8 @@
-//! The dashboards: each panel with its title, its unit, what to do about it, and its expressions.
+//! The dashboard definitions: each panel's title, unit, advice and expressions.
 //!
-//! `UPDATE_GOLDEN=1 cargo test --test it watched::panels` writes them to `config/grafana/dashboards`. What the rules of
-//! `config/prometheus/recording.yml` record is asked for by its name there, so that panels and alerts mean the same.
+//! `UPDATE_GOLDEN=1 cargo test --test it watched::panels` writes them to `config/grafana/dashboards`. Series recorded
+//! by the rules in `config/prometheus/recording.yml` are queried by their recorded names, so that panels and alerts
+//! agree.
 
 use super::dashboard::Unit::{
     Bytes, BytesPerSecond, Count, Difference, Dollars, PerMinute, PerSecond, Seconds, Share,

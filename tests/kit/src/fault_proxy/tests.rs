@@ -1,4 +1,4 @@
-//! The proxy spoils answers exactly as planned.
+//! Tests that the proxy applies faults exactly as planned.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -1,12 +1,12 @@
-//! A request as the stand-in sees it, and what an honest model would say to it.
+//! Requests received by the mock server, and a well-behaved model's answers to them.
 
 use serde_json::{Value, json};
 
 use super::response::{self, Response, ToolAsk};
 
-/// Most claims that an honest writer makes.
+/// Maximum number of claims in a writer's answer from [`Call::honest`].
 const CLAIMS_MAX: usize = 8;
-/// Most characters of an honest quotation.
+/// Maximum length of a quotation from [`Call::honest`], in characters.
 const QUOTE_CHARS_MAX: usize = 300;
 
 /// The protocol of a request.
@@ -21,11 +21,10 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// Every protocol.
     pub const ALL: [Self; 3] = [Self::Openai, Self::Anthropic, Self::Responses];
 }
 
-/// One request.
+/// A request that the server received.
 #[derive(Debug, Clone)]
 pub struct Call {
     number: usize,
@@ -51,33 +50,33 @@ impl Call {
         self.number = number;
     }
 
-    /// Its number, from 1.
+    /// Returns the request's sequence number, starting at 1.
     pub const fn number(&self) -> usize {
         self.number
     }
 
-    /// The target of the request line: a path, or a whole URL where the server was asked as a proxy.
+    /// Returns the request target: a path, or an absolute URL if the server was used as a proxy.
     pub fn target(&self) -> &str {
         &self.target
     }
 
-    /// A header's value, by its name in lower case.
+    /// Returns the value of a header. `name` must be in lower case.
     pub fn header(&self, name: &str) -> Option<&str> {
         let header = self.headers.iter().find(|(known, _)| known == name);
         header.map(|(_, value)| value.as_str())
     }
 
-    /// The body; `null` where it is no JSON.
+    /// Returns the parsed body, or `null` if it is not JSON.
     pub const fn body(&self) -> &Value {
         &self.body
     }
 
-    /// The body as it was sent.
+    /// Returns the raw body.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Its protocol, by the path of its target.
+    /// Returns the protocol, inferred from the target's path.
     pub fn protocol(&self) -> Protocol {
         let path = self.target.split('?').next().unwrap_or_default();
         match path.rsplit('/').next() {
@@ -90,7 +89,7 @@ impl Call {
         }
     }
 
-    /// The standing instructions.
+    /// Returns the system prompt.
     pub fn system(&self) -> String {
         let own = words(&self.body["system"]) + &words(&self.body["instructions"]);
         if own.is_empty() {
@@ -100,27 +99,27 @@ impl Call {
         }
     }
 
-    /// What the user's side says, all turns together.
+    /// Returns the concatenated text of all user messages.
     pub fn user(&self) -> String {
         self.said_by("user")
     }
 
-    /// Whether a reader of one document asks.
+    /// Whether the request is from the reader of a single document.
     pub fn is_reader(&self) -> bool {
         self.system().contains("You are a reader")
     }
 
-    /// Whether a writer asks.
+    /// Whether the request is from a writer.
     pub fn is_writer(&self) -> bool {
         self.system().contains("You are a writer")
     }
 
-    /// Whether a critic asks.
+    /// Whether the request is from a critic.
     pub fn is_critic(&self) -> bool {
         self.system().contains("You are a critic")
     }
 
-    /// Ids and texts of the outcomes of tools that the request brings back.
+    /// Returns the call ID and text of each tool result in the request.
     pub fn tool_outcomes(&self) -> Vec<(String, String)> {
         let mut outcomes = Vec::new();
         for message in self.messages() {
@@ -139,7 +138,7 @@ impl Call {
         outcomes
     }
 
-    /// Ids and names of the tool calls that the request brings back.
+    /// Returns the ID and name of each tool call in the request's history.
     pub fn tool_calls(&self) -> Vec<(String, String)> {
         let mut calls = Vec::new();
         for message in self.messages() {
@@ -158,7 +157,7 @@ impl Call {
         calls
     }
 
-    /// The lines of the document that a reader is shown, without empty ones and without the runtime's own.
+    /// Returns the lines of the document shown to a reader, without empty lines and lines added by the runtime.
     pub fn document_lines(&self) -> Vec<String> {
         let user = self.user();
         // Lessons have a fence too, and come before the document.
@@ -176,8 +175,8 @@ impl Call {
         lines.map(str::to_owned).collect()
     }
 
-    /// What an honest model answers: a reader claims the document's first line, a writer makes at most eight claims of
-    /// all findings, a critic accepts.
+    /// Returns a well-behaved model's answer: a reader quotes the document's first line, a writer turns all findings
+    /// into at most eight claims, and a critic accepts.
     pub fn honest(&self) -> Value {
         let quote = self.document_lines().first().map(|line| {
             let quote: String = line.chars().take(QUOTE_CHARS_MAX).collect();
@@ -191,7 +190,7 @@ impl Call {
         }
     }
 
-    /// A reader's answer with one claim that rests on this quotation.
+    /// Returns a reader's answer with one claim that cites `quote`.
     pub fn finding(&self, quote: &str) -> Value {
         let subject: String = quote
             .chars()
@@ -205,14 +204,14 @@ impl Call {
         }] })
     }
 
-    /// The answer of a researcher with one claim that rests on this quotation from a document.
+    /// Returns a researcher's answer with one claim that cites `quote` from the document at `path`.
     pub fn finding_of(&self, path: &str, quote: &str) -> Value {
         let mut finding = self.finding(quote);
         finding["claims"][0]["quotes"][0]["path"] = path.into();
         finding
     }
 
-    /// An answer in the protocol of the request, well-formed, with honest counts.
+    /// Returns a well-formed text response in the request's protocol, with the default token usage.
     pub fn says(&self, text: impl AsRef<str>) -> Response {
         self.says_counting(
             text,
@@ -220,12 +219,12 @@ impl Call {
         )
     }
 
-    /// As [`Call::says`] with this for `usage`; `null` leaves it out.
+    /// Like [`Call::says`], but reports `usage`, or omits it if it is `null`.
     pub fn says_counting(&self, text: impl AsRef<str>, usage: Value) -> Response {
         response::said(self.protocol(), text.as_ref(), usage)
     }
 
-    /// Asks for tools, in the protocol of the request.
+    /// Returns a response that calls `tools`, in the request's protocol.
     pub fn asks(&self, tools: &[ToolAsk<'_>]) -> Response {
         response::asked(self.protocol(), tools)
     }
@@ -265,7 +264,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// The text of a message, whether it is a string or a list of parts.
+/// Returns the text of message content, which is either a string or a list of parts.
 fn words(content: &Value) -> String {
     match content {
         Value::String(text) => text.clone(),

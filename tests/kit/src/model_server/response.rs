@@ -1,4 +1,4 @@
-//! Responses of the stand-in, from whole answers in a protocol down to single bytes.
+//! Responses of the mock server, from complete protocol messages down to raw bytes.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 use super::Protocol;
 
-/// Tokens that an honest answer counts for its prompt.
+/// Input tokens that a response reports by default.
 pub const USAGE_IN: u64 = 500;
-/// Tokens that an honest answer counts for itself.
+/// Output tokens that a response reports by default.
 pub const USAGE_OUT: u64 = 50;
 
-/// The mark at the end of a stream of chat completions.
+/// The terminator of a chat completion stream.
 pub const DONE: &str = "data: [DONE]\n\n";
 
-/// A whole HTTP response.
+/// A complete HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
     head: Option<Head>,
@@ -36,7 +36,7 @@ enum Part {
 }
 
 impl Response {
-    /// These bytes and nothing else, status line and headers included; then the connection is closed.
+    /// Sends exactly these bytes, including any status line and headers, then closes the connection.
     pub fn raw(bytes: impl Into<Vec<u8>>) -> Self {
         Self {
             head: None,
@@ -44,7 +44,7 @@ impl Response {
         }
     }
 
-    /// A response with this status, `Content-Type` (none where empty) and body.
+    /// Returns a response with this status, body and `Content-Type`. An empty `content_type` omits the header.
     pub fn status(status: u16, content_type: &str, body: impl Into<Vec<u8>>) -> Self {
         let response = Self {
             head: Some(Head {
@@ -60,12 +60,12 @@ impl Response {
         }
     }
 
-    /// A JSON body under this status.
+    /// Returns a JSON response with this status.
     pub fn json(status: u16, body: &Value) -> Self {
         Self::status(status, "application/json", body.to_string())
     }
 
-    /// Status 200 and an event stream of these bytes; see [`events`], [`named_events`] and [`DONE`].
+    /// Returns a 200 response whose body is an event stream; see [`events`], [`named_events`] and [`DONE`].
     pub fn stream(body: impl Into<Vec<u8>>) -> Self {
         Self::status(200, "text/event-stream", body)
     }
@@ -86,7 +86,7 @@ impl Response {
         self
     }
 
-    /// Waits before the bytes that are added next.
+    /// Pauses before sending the bytes that are added next.
     #[must_use]
     pub fn then_pause(mut self, pause: Duration) -> Self {
         self.parts.push(Part::Pause(pause));
@@ -128,18 +128,16 @@ impl Response {
     }
 }
 
-/// A tool call in an answer.
+/// A tool call in a model response.
 #[derive(Debug, Clone, Copy)]
 pub struct ToolAsk<'a> {
-    /// Its id.
     pub id: &'a str,
-    /// The tool's name.
     pub name: &'a str,
-    /// Its arguments, as JSON.
+    /// The arguments, as JSON.
     pub args: &'a str,
 }
 
-/// The chunks as server-sent events without a name, without the end mark.
+/// Formats chunks as unnamed server-sent events, without the terminator.
 pub fn events(chunks: &[Value]) -> String {
     let mut text = String::new();
     for chunk in chunks {
@@ -148,7 +146,7 @@ pub fn events(chunks: &[Value]) -> String {
     text
 }
 
-/// Events of the Messages or the Responses protocol, each named by its `type`.
+/// Formats Messages or Responses events as server-sent events, each named after its `type`.
 pub fn named_events(events: &[Value]) -> String {
     let mut text = String::new();
     for event in events {
@@ -158,7 +156,7 @@ pub fn named_events(events: &[Value]) -> String {
     text
 }
 
-/// One chunk of a streamed chat completion: `null` for the finish reason or the usage leaves it open.
+/// Returns one chunk of a streamed chat completion. Pass `null` to leave `finish` or `usage` unset.
 pub fn chunk(delta: &Value, finish: &Value, usage: &Value) -> Value {
     let mut whole = json!({
         "id": "c1",
@@ -268,7 +266,7 @@ fn responses(items: &[Value], usage: Value) -> Vec<Value> {
     all
 }
 
-/// The events of an answer of these blocks, each whole at its start.
+/// Returns the Messages events of a response with these content blocks. Each block is complete in its start event.
 fn messages(blocks: Vec<Value>, stop: &str, usage: Value) -> Vec<Value> {
     let mut start = json!({ "type": "message_start", "message": { "model": "m", "content": [] } });
     let mut end = json!({ "type": "message_delta", "delta": { "stop_reason": stop } });

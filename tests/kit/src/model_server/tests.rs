@@ -1,4 +1,4 @@
-//! The stand-in over a plain socket.
+//! Tests of the mock server over a raw socket.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

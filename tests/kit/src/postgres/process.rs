@@ -39,7 +39,6 @@ impl Process {
         Self { child, log }
     }
 
-    /// The process id.
     pub(super) fn id(&self) -> u32 {
         self.child.id()
     }
@@ -79,7 +78,7 @@ pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The same as `nobody` if the test runs as root, which `PostgreSQL` rejects.
+/// Like [`command`], but runs as `nobody` if the test runs as root, which `PostgreSQL` rejects.
 pub(super) fn unprivileged(program: impl AsRef<OsStr>) -> Command {
     let mut command = command(program);
     if geteuid().is_root() {

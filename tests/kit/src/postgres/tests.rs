@@ -1,4 +1,4 @@
-//! The test server, its pooler, its replica and the proxy in front of it.
+//! Tests of the test server, its pooler, its replica and the proxy in front of it.
 
 use std::net::TcpStream;
 

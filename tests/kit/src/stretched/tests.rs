@@ -1,4 +1,4 @@
-//! How values are stretched.
+//! Tests of stretching samples in time.
 
 use std::slice;
 

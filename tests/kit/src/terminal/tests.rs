@@ -1,4 +1,4 @@
-//! Screens as programs draw them.
+//! Tests of the screen emulation.
 
 use super::*;
 

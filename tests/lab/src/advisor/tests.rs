@@ -1,4 +1,4 @@
-//! The advisor meets its targets in the first worlds.
+//! Tests that the advisor meets its targets on the first seeds.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The rules that work off a stream: ours, which calls what production calls, and two to compare it with.
+//! The learning rules under comparison: ours, which calls the production code, and two baselines.
 
 use std::collections::BTreeMap;
 

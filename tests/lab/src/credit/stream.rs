@@ -1,4 +1,5 @@
-//! The stream: tasks, signals, and what each of them would add. Made from a seed and the same for every rule.
+//! The task stream: tasks, signals and each signal's true effect. It is generated from a seed and is the same for every
+//! rule.
 
 use anthill_contracts::id::{SignalId, TaskId};
 use anthill_signals::facts::fixed::Decay;

@@ -1,4 +1,4 @@
-//! The experiment in the small: its rules rank as they should, and a seed is a world.
+//! Small-scale tests of the experiment: the rules rank as expected, and a seed determines the world.
 
 use super::*;
 

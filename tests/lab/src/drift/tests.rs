@@ -1,4 +1,4 @@
-//! The experiment on small worlds: a fleet unlearns what has ceased to be true.
+//! Tests on small worlds that a fleet unlearns outdated knowledge.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Curves: what share of the best was reached when, over several worlds at once.
+//! Learning curves: the share of the optimum reached over time, aggregated over several worlds.
 
 use super::Trace;
 

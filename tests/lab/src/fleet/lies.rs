@@ -1,5 +1,5 @@
-//! Lies: what nodes that lie write instead of what they saw. They know the truth, write through the real writer, and
-//! gossip like everybody else.
+//! The false outcomes that lying nodes report. Liars know the ground truth, use the real writer and gossip like any
+//! other node.
 
 use anthill_signals::facts::fact::{Cell, CellKey};
 use anthill_signals::facts::fixed;

@@ -1,5 +1,5 @@
-//! A node of a world: a real replica, its writer and its view, and the turn that production takes for each task: read
-//! the posteriors, draw, act, credit the outcome, vote where something has broken.
+//! A simulated node with a real replica, writer and view. For each task it follows the production steps: read the
+//! posteriors, sample, act, credit the outcome, and vote if something has broken.
 
 use anthill_contracts::id::{SignalId, TaskId};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, Origin};

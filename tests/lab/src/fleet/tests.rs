@@ -1,4 +1,4 @@
-//! Small fleets: gossip helps, the limit is a limit, and equal seeds live through equal worlds.
+//! Tests on small fleets: gossip helps, the central learner is a valid reference, and equal seeds give equal worlds.
 
 use super::*;
 

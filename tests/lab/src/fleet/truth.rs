@@ -1,5 +1,5 @@
-//! The truth of a world: how good each strategy really is, where, for whom and when. No learner reads it; it makes the
-//! outcomes and measures the regret.
+//! A world's ground truth: each strategy's real quality by context, node and time. Learners never read it; it generates
+//! the outcomes and measures the regret.
 
 use super::World;
 use crate::lots::Lots;

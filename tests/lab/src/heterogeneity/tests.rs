@@ -1,4 +1,4 @@
-//! A small fleet of tenants that differ.
+//! Tests on a small fleet of differing tenants.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The experiment on small worlds: a newcomer of a warm fleet starts where the fleet stands.
+//! Tests on small worlds that a node joining a trained fleet starts with the fleet's knowledge.
 
 use super::*;
 

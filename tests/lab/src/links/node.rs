@@ -1,7 +1,7 @@
-//! One node of a fleet of processes: its part of a world, and the exchange of facts that daemons have, over real links.
+//! One node of a multi-process fleet: its part of a world, and the daemons' fact replication over real links.
 //!
-//! Its facts lie in memory alone, and the clock of the world is not that of the machine; everything else between two nodes is
-//! what production has: certificates of an authority, mutual TLS, signed facts, the gossip machine.
+//! Facts are only in memory, and the world's clock is simulated. Everything else between nodes is as in production:
+//! certificates from an authority, mutual TLS, signed facts and the gossip state machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};

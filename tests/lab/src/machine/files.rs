@@ -1,7 +1,7 @@
-//! Compressors by file type, measured on files of this machine: once, and then read back.
+//! Measures compressors by file type on local files. The measurements are taken once and then cached.
 //!
-//! The files are those of every system: the largest types below one folder, evenly over their paths, so that no package
-//! makes up a type. Each compressor runs once on each file, because the noise of timing is part of the matter.
+//! The files exist on every system: the most common types under one folder, sampled evenly by path so that no single
+//! package dominates a type. Each compressor runs only once per file, because timing noise is part of the experiment.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

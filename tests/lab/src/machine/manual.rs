@@ -1,5 +1,5 @@
-//! The manual pages of this machine, as texts whose relevance is known: each names its subject in one line and points to
-//! pages that belong to it.
+//! Loads the local manual pages as texts with known relevance: each has a one-line summary and references to related
+//! pages.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,5 +1,5 @@
-//! Recorded outcomes of real models on real tasks, as tables in a folder. They are read where they lie, for their licences
-//! allow less than that of this project.
+//! Loads tables of real models' recorded outcomes on real tasks. They are read from an external folder, because their
+//! licences are more restrictive than this project's.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The experiment on a small replica with a clock that counts how often it is asked.
+//! Tests the benchmark on a small replica, with a clock that advances on each read.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Small fleets with a node in them that praises what is bad.
+//! Tests on small fleets with a node that praises bad strategies.
 
 use super::*;
 

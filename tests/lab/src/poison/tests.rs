@@ -1,4 +1,4 @@
-//! Small fleets with liars in them.
+//! Tests on small fleets with liars.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The replay on a matrix that is made up, so that the answers are known.
+//! Tests the replay on a synthetic matrix with known results.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! Ladders: models from cheap to dear, each tried where a check has refused the work of the one before. Ours, and fixed
-//! orders.
+//! Model escalation, in our learned order and in fixed orders: the next more expensive model is tried if a check
+//! rejects the previous one's work.
 
 use super::node::{Node, Turn};
 use super::table::{Table, Task};

@@ -1,4 +1,4 @@
-//! Learners that choose between ways of working: nodes of ours, and the textbook's.
+//! Learners that choose between strategies: our nodes and the textbook baselines.
 
 use super::node::{Node, Turn};
 use super::table::Table;

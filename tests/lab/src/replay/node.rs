@@ -1,5 +1,5 @@
-//! A node of the replay: the knowledge as the runtime keeps it, asked before each run and told how it ended, by the same
-//! calls and with the same numbers as in production.
+//! A replay node: the runtime's knowledge base, queried before each run and updated with its outcome, using the same
+//! calls and parameters as production.
 
 use std::collections::BTreeMap;
 

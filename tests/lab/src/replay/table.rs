@@ -1,5 +1,5 @@
-//! A table of recorded outcomes: every arm on every task. What an arm would have come to on a task is looked up, so any
-//! learner can be sent through the tasks without a model being asked.
+//! A table of recorded outcomes for every arm on every task. Outcomes are looked up, so any learner can be evaluated
+//! without calling a model.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The replay on tables that are made up, so that the answers are known.
+//! Tests the replay on synthetic tables with known results.
 
 use super::table::{Arm, Task};
 use super::*;

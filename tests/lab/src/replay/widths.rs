@@ -1,6 +1,7 @@
-//! Width on recorded outcomes: each attempt is another model, and a check that never errs selects.
+//! Evaluates width on recorded outcomes: each attempt uses a different model, and a perfect check selects the result.
 //!
-//! An attempt that has started is paid in full. The tables have no answers, so agreement cannot end a width here.
+//! An attempt that has started is charged in full. The tables contain no answers, so attempts cannot stop early on
+//! agreement.
 
 use anthill_actors::shapes::selection::{Attempt, Move, SCORE_FULL, of_width};
 use anthill_contracts::digest::Digest;

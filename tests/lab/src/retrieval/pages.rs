@@ -1,7 +1,7 @@
-//! Manual pages as texts: reads the source of a page, in the macros of `man` or of `mdoc`.
+//! Extracts the text from a manual page's source, in `man` or `mdoc` macros.
 //!
-//! Not a formatter: it keeps the words and drops the layout. What a page is asked by (the one line of its NAME section)
-//! and what it points to (SEE ALSO) are taken out of the body, or finding it would be no art.
+//! This is not a formatter: it keeps the words and drops the layout. The query (the summary in the NAME section) and
+//! the references (SEE ALSO) are removed from the body, because retrieval would otherwise be trivial.
 
 /// A manual page.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

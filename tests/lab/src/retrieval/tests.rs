@@ -1,4 +1,4 @@
-//! The experiment on a handful of pages whose best ranking is known.
+//! Tests the experiment on a few pages whose ideal ranking is known.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! The experiment on small worlds: figures are there, finite, and say that gossip helps.
+//! Tests on small worlds that the results are present and finite, and show that gossip helps.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A network of real gossip machines in one process: messages take time, get lost, come twice and overtake each other.
+//! An in-process network of real gossip state machines, in which messages are delayed, lost, duplicated and reordered.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

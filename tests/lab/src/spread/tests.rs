@@ -1,4 +1,4 @@
-//! The experiment on a small fleet: its figures are there and make sense.
+//! Tests on a small fleet that the results are present and plausible.
 
 use super::*;
 

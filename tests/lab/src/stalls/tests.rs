@@ -1,4 +1,4 @@
-//! The shipped detector on two thousand records.
+//! Tests the shipped detector on two thousand traces.
 
 use super::*;
 

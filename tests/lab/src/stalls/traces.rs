@@ -1,9 +1,8 @@
-//! What agents have done, made up from a seed, with the truth about it.
+//! Synthetic agent traces, generated from a seed and labelled as healthy or stalled.
 //!
-//! Those that get on do so in ways that look like circles: they look at a list between files, try again what has
-//! failed, wait for something that moves, run the same test after each change. Those that do not are disturbed: by
-//! calls that have nothing to do with the circle, by results that differ once by chance, by answers with another word
-//! in them.
+//! Healthy agents make progress in ways that resemble loops: they list files between reads, retry failures, poll
+//! something that changes, or run the same test after each edit. Stalled traces contain noise: unrelated calls, results
+//! that differ once by chance, and replies with a changed word.
 
 use anthill_contracts::ports::tool::ToolCall;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! A call that a plan makes is held to its tool, and to what is there to take arguments from.
+//! Tests that a plan's tool call is validated against its tool and the sources of its arguments.
 
 use anthill_bundle::folder::{self, Files, Known};
 use anthill_bundle::roles::Roles;

@@ -1,4 +1,4 @@
-//! Events however their bytes arrive.
+//! Tests of parsing server-sent events from arbitrarily split bytes.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What is believed of an issuer, and how much of it is read.
+//! Tests of the validation and size limit of an issuer's documents.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;

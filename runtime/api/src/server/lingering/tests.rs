@@ -1,4 +1,4 @@
-//! A client that still sends is read for a while, so that it can read what it was answered.
+//! Tests of lingering close: a client that is still sending is drained for a while, so that it can read the response.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 

@@ -1,4 +1,4 @@
-//! Which certificates are taken, and what clients find at an address that is encrypted.
+//! Tests of certificate validation and of client connections to a TLS listener.
 
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_kit::certificates::Authority;

@@ -1,4 +1,4 @@
-//! What a report is worth, with known answers and without.
+//! Tests of scoring a report, with and without known answers.
 
 use anthill_contracts::job::spec::KnownAnswer;
 use anthill_contracts::knowledge::signal::EvidenceClass;

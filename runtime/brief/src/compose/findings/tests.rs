@@ -1,4 +1,4 @@
-//! An answer of any size costs a bounded search, and a writer is given a bounded list.
+//! Tests of the limits on quotation lookups and on the findings passed to a writer.
 
 use anthill_contracts::job::document::Place;
 

@@ -1,4 +1,4 @@
-//! Paths become titles that a brief may have.
+//! Tests of turning paths into valid section titles.
 
 use super::{TITLE_CHARS_MAX, title};
 

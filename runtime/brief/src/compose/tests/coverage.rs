@@ -1,4 +1,4 @@
-//! What a brief says of documents that no agent opened, and of those that were set aside.
+//! Tests of a brief's coverage of documents that no agent opened or that were quarantined.
 
 use super::*;
 

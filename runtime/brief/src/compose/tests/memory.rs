@@ -1,4 +1,4 @@
-//! Source files in memory, for the tests of everything that reads them.
+//! In-memory source files for tests.
 
 use std::collections::BTreeMap;
 

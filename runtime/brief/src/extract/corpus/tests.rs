@@ -1,4 +1,4 @@
-//! Claims of several documents, from their passages to their ranks.
+//! Tests of extracting and ranking claims across several documents.
 
 use anthill_contracts::job::document::{Passage, Structure};
 

@@ -1,4 +1,4 @@
-//! What is told of claims that nothing carries stays short.
+//! Tests of the limits on the reasons given for unsupported claims.
 
 use super::{REASONS_MAX, SHOWN_BYTES_MAX, opinion};
 use crate::brief::Finding;

@@ -1,4 +1,4 @@
-//! Each strategy finds what it is for, and none of them claims anything of a text that answers nothing.
+//! Tests that each strategy selects by its own measure, and that none extracts claims from an irrelevant text.
 
 use anthill_contracts::job::document::Structure;
 

@@ -1,4 +1,4 @@
-//! Sentences end where they end, and what is no sentence is left out.
+//! Tests of sentence splitting, and of filtering out text that is not a sentence.
 
 use super::{CHARS_MAX, as_claim, shape, split};
 use crate::extract::words::Language;

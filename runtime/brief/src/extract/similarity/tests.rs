@@ -1,4 +1,4 @@
-//! Central sentences rank first, and twins do not crowd out others.
+//! Tests that central sentences rank first, and that near-duplicates do not crowd out others.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! What is understood as a strategy.
+//! Tests of strategy parsing.
 
 use super::*;
 

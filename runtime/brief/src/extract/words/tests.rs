@@ -1,4 +1,4 @@
-//! Terms are what a text is about, whatever their ending.
+//! Tests of extracting stemmed terms from text.
 
 use super::{Language, Vocabulary, content_words, document_terms, head, is_literal, query_terms};
 

@@ -1,4 +1,4 @@
-//! The files that belong to a bundle, in the folders that people have.
+//! Tests of selecting a bundle's files in common directory layouts.
 
 use super::*;
 

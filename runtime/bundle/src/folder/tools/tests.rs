@@ -1,4 +1,4 @@
-//! Tools are read from their files, and each mistake in one is told in one line.
+//! Tests of loading tool files: each error is reported in one line.
 
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::plan::NodeKind;

@@ -1,4 +1,4 @@
-//! The bytes of all links are added up, and those that have come in are not among them.
+//! Tests that the bytes sent on all links are summed, excluding received bytes.
 
 use super::{BYTES, sent_bytes};
 

@@ -1,4 +1,4 @@
-//! Processor time is counted once, whatever becomes of threads.
+//! Tests that CPU time is counted once, even if threads exit.
 
 use super::*;
 

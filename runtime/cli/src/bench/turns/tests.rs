@@ -1,4 +1,4 @@
-//! Neither way has an advantage by its place.
+//! Tests that the order of measurements favors neither variant.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! What a job has taken over from others.
+//! Tests of reading artifacts that a job reused from other jobs.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! How far back bundles are listed.
+//! Tests of the bundle list and its job counts.
 
 use std::sync::Arc;
 

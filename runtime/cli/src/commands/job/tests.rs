@@ -1,4 +1,4 @@
-//! What people are shown of an event.
+//! Tests of the display of events.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What tables of signals have room for, and how far a difference of outcomes goes.
+//! Tests of the signal tables: cell truncation and clamping of outcome differences.
 
 use super::*;
 

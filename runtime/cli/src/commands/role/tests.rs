@@ -1,4 +1,4 @@
-//! What people are shown of a conversation.
+//! Tests of the display of a conversation.
 
 use super::*;
 

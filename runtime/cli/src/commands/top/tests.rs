@@ -1,4 +1,4 @@
-//! Screens of an invented daemon, and what keys do to them.
+//! Tests of the screens and key handling of `anthill top`, against a mock daemon.
 
 use std::future::ready;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What is said of two bundles.
+//! Tests of the statistical comparison of two bundles.
 
 use anthill_contracts::job::budget::Amount;
 

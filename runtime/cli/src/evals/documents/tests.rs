@@ -1,4 +1,4 @@
-//! Which document gives the order, and what the others become.
+//! Tests of prompt injection in evals: the choice of the target document, and the copies of the inputs.
 
 use anthill_contracts::digest::Digest;
 use serde_json::json;

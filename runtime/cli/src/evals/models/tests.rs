@@ -1,4 +1,4 @@
-//! What a job hears of a model that is in trouble.
+//! Tests of faults injected into model calls.
 
 use std::sync::Mutex;
 

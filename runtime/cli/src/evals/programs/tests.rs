@@ -1,4 +1,4 @@
-//! What a job hears of a program that is in trouble.
+//! Tests of faults injected into programs.
 
 use anthill_contracts::ports::program::GOAL_VARIABLE;
 

@@ -1,4 +1,4 @@
-//! What an eval that is made of a job says.
+//! Tests of recording an eval from a job.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What a job hears of a tool that is in trouble.
+//! Tests of faults injected into tool calls.
 
 use anthill_contracts::job::document::{Passage, Structure};
 use anthill_contracts::ports::program::Program;

@@ -1,4 +1,4 @@
-//! Which call is struck, and how much of a text is left.
+//! Tests of choosing the call that gets a fault, and of truncating text.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What is found of ends of jobs, and what is said of it.
+//! Tests of checking a job's outcome against an eval's expectations, and of the failure messages.
 
 use anthill_contracts::job::plan::Condition;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! How long a report may be that vouches for a file.
+//! Tests of the size limit on a report that identifies files as generated.
 
 use anthill_kit::jobs::job_row;
 

@@ -1,4 +1,4 @@
-//! Effects in a job's summary.
+//! Tests of the effects in a job's summary.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! How much of a detail stands in a line.
+//! Tests of truncating the detail in a progress line.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Bars of large plans.
+//! Tests of the progress bars for large plans.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;

@@ -1,4 +1,4 @@
-//! A job's frames, folded.
+//! Tests of folding a job's frames into its progress.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Means, intervals and what is told of them.
+//! Tests of score means, confidence intervals and their display.
 
 use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_kit::jobs::job_row;

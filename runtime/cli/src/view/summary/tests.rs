@@ -1,4 +1,4 @@
-//! Ends of jobs, and the exit codes that follow.
+//! Tests of a job's final summary and exit code.
 
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::ports::clock::Timestamp;

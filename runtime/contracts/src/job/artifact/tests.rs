@@ -1,4 +1,4 @@
-//! What people are told of a review.
+//! Tests of a review's summary.
 
 use super::*;
 use crate::id::JobId;

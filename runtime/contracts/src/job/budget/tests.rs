@@ -1,4 +1,4 @@
-//! Amounts add without overflow, and limits read as people write them.
+//! Tests that amounts add without overflow, and that limits parse from human-readable values.
 
 use super::*;
 use crate::ports::model::Price;

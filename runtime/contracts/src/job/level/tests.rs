@@ -1,4 +1,4 @@
-//! Levels are numbers for people and journals alike, and there are none beside them.
+//! Tests that a degradation level is serialized as its number, and that other numbers are rejected.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Conditions compare as their words say, elements become items, and plans of older versions load.
+//! Tests of evaluating conditions, converting list elements into items, and loading plans of older versions.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! What is kept of a conversation is what was asked, and grows with what is new in it.
+//! Tests that journaled requests round-trip, and that their size grows only with a conversation's new messages.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! The parts of a spec that speak of knowledge and of routing.
+//! Tests of the knowledge and routing settings of a job spec.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The fold takes everything in, counts right, and finds what does not fit.
+//! Tests that the journal fold applies every event, counts correctly and detects inconsistencies.
 
 use super::*;
 use crate::id::{NodeId, StepId};

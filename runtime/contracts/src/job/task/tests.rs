@@ -1,4 +1,4 @@
-//! Statuses follow each other one way only, and reason codes read back.
+//! Tests that status transitions only go forward, and that reason codes round-trip.
 
 use super::*;
 

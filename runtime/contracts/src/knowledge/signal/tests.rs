@@ -1,4 +1,4 @@
-//! Scopes: what is one, and what it refines.
+//! Tests of parsing scopes and listing their ancestors.
 
 use super::*;
 use crate::id::ScopePath;

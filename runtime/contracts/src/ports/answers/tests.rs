@@ -1,4 +1,4 @@
-//! Which keys callers may give.
+//! Tests of idempotency key validation.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Timestamps print as people write them.
+//! Tests of timestamp formatting, calendar periods and the monotonic clock.
 
 use super::*;
 

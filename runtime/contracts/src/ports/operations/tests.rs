@@ -1,4 +1,5 @@
-//! Scopes are read as they are written, and anything else is refused with what there is; periods are those of the calendar.
+//! Tests that scopes round-trip, that the error for an invalid one lists the valid forms, and that periods follow the
+//! calendar.
 
 use super::*;
 

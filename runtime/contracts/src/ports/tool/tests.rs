@@ -1,4 +1,4 @@
-//! Canonical JSON does not depend on the order of keys, and a tool's address on everything that makes it what it is.
+//! Tests that canonical JSON ignores key order, and that a tool's address covers its whole definition.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! What a tenant may push arrives as it was, and the rest is refused with its file.
+//! Tests of pushed bundles: permitted content arrives unchanged, and anything else is rejected with the name of its
+//! file.
 
 use super::*;
 

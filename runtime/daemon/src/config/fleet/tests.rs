@@ -1,4 +1,4 @@
-//! Addresses that other nodes can use, and those that they cannot.
+//! Tests of validating a node's advertised address.
 
 use super::*;
 

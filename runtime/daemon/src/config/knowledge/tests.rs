@@ -1,4 +1,4 @@
-//! How much a run may be shown.
+//! Tests of the limits on signals per run and on receipt retention.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Which identity providers can be trusted.
+//! Tests of validating the configuration of identity providers.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What a daemon can work with, and what it refuses.
+//! Tests of validating the `[serve]` configuration.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What may be shared out, and what is refused with the key that is wrong.
+//! Tests of validating shared and per-tenant limits. An error names the invalid key.
 
 use super::*;
 use crate::config::{Config, Overrides};

@@ -1,4 +1,4 @@
-//! The variables of OpenTelemetry: precedence, defaults and warnings.
+//! Tests of the OpenTelemetry environment variables: precedence, defaults and warnings.
 
 use std::time::Duration;
 

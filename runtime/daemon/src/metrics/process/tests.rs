@@ -1,4 +1,4 @@
-//! The line of the system, with a name that looks like more of it.
+//! Tests of parsing `/proc/self/stat` with a process name that looks like further fields.
 
 use super::*;
 

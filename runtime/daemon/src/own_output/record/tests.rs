@@ -1,4 +1,4 @@
-//! What is remembered of one folder, and of how many.
+//! Tests of the limits on the entries per folder and on the record's total size.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Parts of a daemon that fail: it goes on where it can, and not as if it could.
+//! Tests of failing daemon components: the daemon restarts them, and exits if that does not help.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! How often, and how soon, a node is begun anew.
+//! Tests of the backoff and the limit for restarting a node.
 
 use super::*;
 

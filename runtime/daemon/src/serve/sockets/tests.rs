@@ -1,4 +1,4 @@
-//! The socket of a daemon: who can reach it, where it can lie, and what becomes of one that was left behind.
+//! Tests of the daemon's Unix socket: its permissions, the limit on its path, and the replacement of a stale socket.
 
 use super::*;
 

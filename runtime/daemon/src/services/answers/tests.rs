@@ -1,4 +1,4 @@
-//! Answers are there for a day, and each tenant's own.
+//! Tests that stored responses last for a day and are scoped to their tenant.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Names are moved forth and back, and each tenant has its own.
+//! Tests of pushing, promoting and rolling back bundles, whose names are scoped to a tenant.
 
 use std::fs;
 use std::future::ready;

@@ -1,4 +1,4 @@
-//! Nodes over tables in memory, on a paused clock.
+//! Tests of cluster nodes on in-memory tables, with a paused clock.
 
 use std::sync::atomic::AtomicBool;
 

@@ -1,4 +1,4 @@
-//! What callers are told of a fleet without links, and what nodes are told of each other's addresses.
+//! Tests of the fleet service without links, and of the addresses that nodes dial and advertise.
 
 use std::fs;
 

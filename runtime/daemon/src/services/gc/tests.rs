@@ -1,4 +1,4 @@
-//! What goes by its age or to make room, on data as earlier months have left it.
+//! Tests of garbage collection by age and by disk quota, on backdated data.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A stall is seen from outside the runtime that stands still, and a part that does not work is named.
+//! Tests that a stalled runtime is detected from outside it, and that a failing component is named.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

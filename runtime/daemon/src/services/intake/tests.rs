@@ -1,4 +1,4 @@
-//! What callers may name, what they are told of the rest, and documents that are sent and found again.
+//! Tests of admission: the inputs, bundles and models that callers may use, the errors for all others, and uploads.
 
 use std::fs;
 use std::os::unix::fs::symlink;

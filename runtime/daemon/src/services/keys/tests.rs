@@ -1,4 +1,4 @@
-//! Keys hold for whom they were made, until they end, and a refusal tells nothing.
+//! Tests of API keys: a key identifies its caller until it expires or is revoked, and a rejection reveals nothing.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;

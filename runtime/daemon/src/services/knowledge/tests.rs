@@ -1,4 +1,4 @@
-//! What callers of two teams see of one knowledge, and what they can do to each other's.
+//! Tests of the isolation between two tenants that share a knowledge base.
 
 use anthill_contracts::codes::Code;
 use anthill_contracts::id::{ModelName, SignalId};

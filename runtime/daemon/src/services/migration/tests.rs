@@ -1,4 +1,4 @@
-//! Which pairs of a directory and a database a move accepts.
+//! Tests of the combinations of data directory and database that a migration accepts.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! How much of a name stands above its value.
+//! The length limit on a field name that is used as a heading.
 
 use super::*;
 

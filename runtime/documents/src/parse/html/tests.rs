@@ -1,4 +1,4 @@
-//! A page is read as a browser shows it, however it was written.
+//! HTML is read as a browser would display it, even if it is malformed.
 
 use super::super::{Context, parse as parse_segment};
 use super::{OPEN_MAX, REFERENCE_BYTES_MAX, reference_length};

@@ -1,4 +1,4 @@
-//! Which lines are titles.
+//! Detection of title lines.
 
 use super::{TITLE_BYTES_MAX, is_title};
 

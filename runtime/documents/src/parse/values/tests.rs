@@ -1,4 +1,4 @@
-//! Separated values are read the same however a program or a person wrote them.
+//! Delimiter-separated values are read consistently, whether generated or hand-written.
 
 use super::super::tests::check_structure;
 

@@ -1,4 +1,4 @@
-//! No file makes the reader of tables panic, and the cells of a well-formed one arrive unchanged.
+//! Fuzz test: no input makes the table reader panic, and the cells of a well-formed table are read unchanged.
 
 use anthill_kit::mutation::mutated;
 

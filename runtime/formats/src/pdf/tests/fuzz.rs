@@ -1,4 +1,4 @@
-//! No content of a page makes the interpreter or the layout panic, or costs the text of another page.
+//! Fuzz test: no page content makes the interpreter or the layout panic, or loses the text of another page.
 
 use anthill_kit::mutation::mutated;
 

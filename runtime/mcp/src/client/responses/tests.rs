@@ -1,4 +1,4 @@
-//! Imperfect responses to the request 7.
+//! Tests of malformed and noisy responses to a request with id 7.
 
 use super::*;
 

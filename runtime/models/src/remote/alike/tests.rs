@@ -1,4 +1,4 @@
-//! When refusals are about no request in particular.
+//! Tests of detecting rejections that apply to all requests rather than to one.
 
 use super::Alike;
 

@@ -1,4 +1,4 @@
-//! Blocks of one answer are bounded.
+//! Tests of the limit on content blocks per response.
 
 use serde_json::json;
 

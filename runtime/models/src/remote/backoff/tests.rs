@@ -1,4 +1,4 @@
-//! Waits grow, are drawn at random, and honour what the provider asks for.
+//! Tests that retry delays grow, have jitter and honor the provider's `Retry-After`.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! The breaker opens for an outage alone, lets single probes out, and closes when they are answered.
+//! Tests that the circuit breaker opens only for an outage, sends one probe at a time, and closes when probes succeed.
 
 use std::time::Duration;
 

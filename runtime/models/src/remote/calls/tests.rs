@@ -1,4 +1,5 @@
-//! Calls are put together from what servers send, and never merged, dropped or sent back in a form that is refused.
+//! Tests of assembling streamed tool calls: they are never merged, dropped, or sent back in a form that providers
+//! reject.
 
 use anthill_contracts::ports::model::{Message, ModelRequest};
 use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolSpec};

@@ -1,4 +1,4 @@
-//! How long a lost request stops the reuse of connections.
+//! Tests of the period without connection reuse after a lost request.
 
 use super::*;
 use crate::tls::{Roots, client_tls};

@@ -1,4 +1,4 @@
-//! Parts in every usual form: text is joined, thoughts are kept apart.
+//! Tests of content parts in all common forms: text is joined, and reasoning is kept separate.
 
 use serde_json::{Value, json};
 

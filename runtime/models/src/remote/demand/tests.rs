@@ -1,4 +1,4 @@
-//! The parts of a rate that nodes have by what they ask for.
+//! Tests of dividing a rate limit between nodes by their demand.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What is read of an answer and of an error.
+//! Tests of the size limits on response and error bodies.
 
 use anthill_contracts::ports::clock::SystemClock;
 

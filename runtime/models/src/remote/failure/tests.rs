@@ -1,4 +1,4 @@
-//! Each HTTP status has one meaning.
+//! Tests of classifying provider errors.
 
 use std::time::Duration;
 

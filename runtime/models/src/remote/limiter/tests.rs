@@ -1,4 +1,4 @@
-//! Two hundred callers who ask without end at a provider that allows less, on a paused clock.
+//! Tests of 200 callers that continuously overload a rate-limited provider, on a paused clock.
 
 mod fleet;
 

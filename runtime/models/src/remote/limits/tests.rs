@@ -1,4 +1,4 @@
-//! Limits are read in the names and in the forms of time of both protocols.
+//! Tests of parsing rate limit headers, with the names and time formats of both protocols.
 
 use std::time::Duration;
 

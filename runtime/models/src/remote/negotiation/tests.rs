@@ -1,4 +1,4 @@
-//! Negotiation against servers that word their refusals as the vendors do.
+//! Tests of request negotiation against mock servers that use the vendors' error messages.
 
 use std::sync::Arc;
 

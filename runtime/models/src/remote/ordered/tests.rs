@@ -1,4 +1,4 @@
-//! The order of an answer's fields is the contract's.
+//! Tests that an answer's fields are ordered as in its contract.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! When a request may go out; how many callers fare together is tested with the limiter.
+//! Tests of request pacing. The limiter's tests cover many concurrent callers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What counts of the word of other nodes, and when this one has something to say.
+//! Tests of applying the provider reports of other nodes, and of scheduling this node's reports.
 
 use std::sync::Arc;
 use std::time::Duration;

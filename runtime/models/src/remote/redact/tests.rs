@@ -1,4 +1,4 @@
-//! No key leaves in an error.
+//! Tests that API keys are redacted from errors.
 
 use super::Redactor;
 

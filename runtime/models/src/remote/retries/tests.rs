@@ -1,4 +1,4 @@
-//! Retries keep to their share, however many requests fail.
+//! Tests that retries stay within their budget, however many requests fail.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Event streams decode whatever the cuts between their chunks.
+//! Tests that event streams decode regardless of chunk boundaries.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! What came in pieces goes back whole, and only to where it came from.
+//! Tests that streamed provider state is reassembled, and sent back only to the provider that produced it.
 
 use anthill_contracts::ports::model::ProviderState;
 use serde_json::{Map, Value, json};

@@ -1,4 +1,4 @@
-//! Which tries are charged, and how much.
+//! Tests of the charges for failed and incomplete attempts.
 
 use std::time::Duration;
 

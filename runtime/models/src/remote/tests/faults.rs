@@ -1,4 +1,4 @@
-//! What goes wrong on the way, and what is done about it.
+//! Tests of handling network and provider faults.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Any bytes whatever: no panic, bounded work, and the same answer wherever the bytes are cut.
+//! Fuzz tests: arbitrary bytes cause no panic, take bounded work, and give the same response however they are split.
 //!
-//! `cargo test` runs a short while on random bytes and on the corpus beside this file; see `docs/contributing.md` for a run
-//! that is guided by coverage.
+//! `cargo test` runs them briefly on random bytes and on the corpus beside this file. See `docs/contributing.md` for
+//! coverage-guided runs.
 
 use anthill_contracts::ports::model::StopReason;
 use anthill_kit::mutation::mutated;

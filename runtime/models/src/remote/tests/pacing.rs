@@ -1,4 +1,5 @@
-//! The pace, the breaker and the budget of retries decide for a real client; what they decide is tested beside them.
+//! Tests that a real client obeys its rate limiter, circuit breaker and retry budget. Their own modules test their
+//! decisions.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The Responses stream, and reasoning that goes back in the order in which it came.
+//! Tests of the Responses stream, and that reasoning is sent back in its original order.
 
 use anthill_contracts::ports::model::{Message, ModelReply, StopReason, Usage};
 use serde_json::{Value, json};

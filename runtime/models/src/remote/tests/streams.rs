@@ -1,4 +1,4 @@
-//! What is asked and what is understood, in Chat Completions and Messages.
+//! Tests of encoding requests and decoding responses in Chat Completions and Messages.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! No form of a count makes a call free.
+//! Tests that no form of a usage report makes a call free.
 
 use anthill_contracts::ports::model::{Counted, Message, ModelRequest};
 use serde_json::{Value, json};

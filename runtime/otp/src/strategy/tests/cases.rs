@@ -1,4 +1,4 @@
-//! Cases by hand: what the random tests do not reach, or would not explain.
+//! Hand-written cases for behaviour that the random tests do not reach or would not explain.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A hundred thousand random trees: the machines and the reference model see the same.
+//! Compares the state machines with the reference model on up to 100,000 random trees.
 
 use anthill_kit::extent::extent;
 

@@ -1,7 +1,8 @@
-//! The reference: OTP's `supervisor` as its manual and its source describe it, one synchronous process per supervisor.
+//! A reference model of OTP's `supervisor`, following its manual and source, with one synchronous process per
+//! supervisor.
 //!
-//! It shares no code with the machine and is built the other way round: plain recursion, no phases, no timers. It has
-//! the deviations 1 and 2 of the machine (escalation is abnormal; what was terminated by command stays down).
+//! It shares no code with the state machine and uses plain recursion instead of phases and timers. It has the machine's
+//! first two deviations from OTP: escalation is an abnormal exit, and a child terminated by command stays down.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

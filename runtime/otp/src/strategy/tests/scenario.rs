@@ -1,4 +1,4 @@
-//! Random trees of supervisors, and what happens to them. Data only: the model and the world both act it out.
+//! Random supervision trees and their events, as plain data that both the model and the simulated world execute.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! One machine in bad weather: starts that take time, deaf and unkillable children, deaths at any moment, commands
-//! in between, backoff, both stop orders. No model here, but rules which hold in any weather.
+//! Stress test of one state machine: slow starts, unresponsive and unkillable children, exits at any time, interleaved
+//! commands, backoff and both stop orders. Checks invariants instead of comparing with a model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

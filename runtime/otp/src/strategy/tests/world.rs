@@ -1,7 +1,8 @@
-//! A world around machines: it performs their outputs at once, in virtual time, and notes what can be seen.
+//! A simulated environment that executes the machines' outputs immediately, in virtual time, and records the observable
+//! events.
 //!
-//! Supervisors hear of exits while they are busy, except during their init, as the shell arranges it. What a
-//! supervisor decides by itself (to give up, to shut down) is heard by its parent when all is quiet again.
+//! As in the shell, supervisors receive exits while busy, except during their init. If a supervisor gives up or shuts
+//! down by itself, its parent is notified once the tree is idle.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Exit classes without actors.
+//! Classification of exits, tested without actors.
 
 use super::*;
 

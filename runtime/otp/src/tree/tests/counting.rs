@@ -1,4 +1,4 @@
-//! The metrics that real trees leave behind.
+//! Metrics recorded by real supervision trees.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

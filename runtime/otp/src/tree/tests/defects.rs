@@ -1,4 +1,4 @@
-//! One test for each way in which `ractor-supervisor` 0.2 was seen to lose a subtree.
+//! One test for each observed way in which `ractor-supervisor` 0.2 loses a subtree.
 
 use super::super::*;
 use super::rig::{DEADLINE, Plan, PuppetMessage, Rig, settle};

@@ -1,4 +1,4 @@
-//! What the shell adds to the machine: real starts, stops, kills, links and commands.
+//! The shell's additions to the state machine: real starts, stops, kills, links and commands.
 
 use super::super::*;
 use super::rig::{DEADLINE, Plan, PuppetMessage, Rig, settle};

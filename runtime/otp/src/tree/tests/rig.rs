@@ -1,4 +1,4 @@
-//! A child that does what the test says, and a log of what happened to it.
+//! Test fixture: a scriptable child actor and a log of its lifecycle events.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! A host list holds with and without a launcher, for real clients.
+//! Host lists are enforced for real clients, with and without a launcher.
 
 use std::io::BufRead as _;
 use std::io::Write as _;

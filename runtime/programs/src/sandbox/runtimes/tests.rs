@@ -1,4 +1,4 @@
-//! Runtimes come with what they need, and with nothing that a user or an administrator keeps private.
+//! The sandbox exposes the files that a language runtime needs, but no private files of a user or administrator.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! Ways to reach the network that do not begin with an ordinary connection. A program that may not reach it gets no socket but
-//! pairs that are bound to each other, so none of them leads anywhere.
+//! Attempts to reach the network other than by an ordinary connection. All fail, because a program without network
+//! permission can only create connected socket pairs.
 
 use super::{installed, try_all};
 

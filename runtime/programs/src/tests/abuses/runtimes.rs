@@ -1,4 +1,5 @@
-//! A Python environment brings its interpreter and its editable installs, and cannot be used to open anything else.
+//! A Python environment exposes its interpreter and editable installs, and cannot be used to gain access to anything
+//! else.
 
 use std::os::unix::fs::symlink;
 

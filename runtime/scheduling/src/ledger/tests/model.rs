@@ -1,4 +1,4 @@
-//! A naive ledger: it keeps the list of what was granted and recounts every sum from it, in wide numbers.
+//! A naive reference ledger that lists every grant and recomputes each total in wide integers.
 
 use proptest::sample::Index;
 

@@ -1,4 +1,4 @@
-//! A naive queue: lists of what is held and of what waits, recounted for each question.
+//! A naive reference queue that lists held and waiting requests, and recounts them for each query.
 
 use proptest::sample::Index;
 

@@ -1,4 +1,4 @@
-//! Reports over runs whose scores are known.
+//! Benefit reports over runs with known scores.
 
 use super::*;
 use crate::base::external::tests::{NOW, base, teach, tenant};

@@ -1,4 +1,4 @@
-//! What a job reads is the knowledge of its beginning, whoever opens it, and binds no revocation.
+//! A job reads the knowledge as it was when the job started, on any node. Later revocations still apply.
 
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;

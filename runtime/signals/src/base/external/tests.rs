@@ -1,4 +1,4 @@
-//! Options, curation, and what a lying key costs.
+//! Options, curation, and the damage that an API key can do with false reports.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::recall::RunReport;

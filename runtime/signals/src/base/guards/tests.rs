@@ -1,4 +1,4 @@
-//! How far the evidence lets a guard go.
+//! The mode that a guard may reach, given its evidence.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Tasks that share a template, and right answers.
+//! Retrieval of correct answers for tasks that share a template.
 
 use super::*;
 use crate::choice::retrieval::DocumentId;

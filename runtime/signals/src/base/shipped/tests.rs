@@ -1,4 +1,5 @@
-//! Shipped evidence decides first, is outweighed by what is seen, and is no fact.
+//! Shipped evidence is a prior: it drives the first choices, is outweighed by observed outcomes, and is not stored as a
+//! fact.
 
 use std::collections::BTreeMap;
 

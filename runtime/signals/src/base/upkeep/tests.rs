@@ -1,4 +1,4 @@
-//! A survey must lead to what a tick does, whatever happens while it runs.
+//! A background maintenance scan must have the same result as a tick, whatever changes while it runs.
 
 use anthill_contracts::id::SignalId;
 

@@ -1,4 +1,4 @@
-//! The alarm is raised by what many have seen, and neither by chance, by one scope, nor by what liars claim.
+//! The alarm is raised by a drop that many origins observe, but not by chance, a single scope or false reports.
 
 use anthill_contracts::id::ScopePath;
 

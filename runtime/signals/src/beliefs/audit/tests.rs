@@ -1,4 +1,4 @@
-//! The audit on facts of runs whose truth is known, and on nothing at all.
+//! The audit's estimates, on runs with known true gains and on an empty replica.
 
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass};
 

@@ -1,4 +1,4 @@
-//! Credit on single runs, by hand, and with the bugs that a test has to see.
+//! Credit assignment for single runs: hand-computed cases, and seeded bugs that the tests must detect.
 
 use anthill_contracts::id::{ReceiptId, ScopePath, SignalId, TaskId};
 use anthill_contracts::ports::clock::Timestamp;

@@ -1,4 +1,4 @@
-//! Readings of evidence: equal for equal facts in any order, decayed, weighed and capped.
+//! Evidence is aggregated independently of fact order, and is decayed, weighted and capped.
 
 use anthill_contracts::id::SignalId;
 

@@ -1,4 +1,4 @@
-//! Lives of single signals, on facts that are made by hand.
+//! State transitions of single signals, on hand-made facts.
 
 use anthill_contracts::knowledge::signal::{BundleClass, SignalBody, Trigger, Visibility};
 use anthill_contracts::ports::clock::Timestamp;

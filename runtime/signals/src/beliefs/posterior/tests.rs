@@ -1,4 +1,4 @@
-//! Posteriors: what evidence, its lack, and the scope above do to an expectation.
+//! Posterior estimates with evidence, without evidence, and with a prior from the parent scope.
 
 use super::*;
 

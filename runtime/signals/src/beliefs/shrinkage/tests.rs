@@ -1,4 +1,4 @@
-//! Kinship on scopes that are alike, that have nothing in common, and that nothing is known of.
+//! Pooling across sibling scopes that are similar, unrelated or without evidence.
 
 use anthill_contracts::knowledge::signal::Origin;
 

@@ -1,4 +1,4 @@
-//! Trust on facts that are made by hand: who is believed, how far, and what volume is worth.
+//! Trust weights and volume caps of origins, on hand-made facts.
 
 use std::collections::BTreeSet;
 

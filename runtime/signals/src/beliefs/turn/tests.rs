@@ -1,4 +1,4 @@
-//! A scope has turned where the siblings of what has broken disappoint together, and it does so once.
+//! A scope reaches a change point, only once, if the siblings of a drifted signal also get worse together.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};

@@ -1,4 +1,4 @@
-//! Views: who is believed, and what is remembered between two looks.
+//! The belief cache: trust in origins, and the state that is cached between refreshes.
 
 use super::*;
 use crate::facts::fact::Stamp;

@@ -1,4 +1,5 @@
-//! Regimes: votes need more than a third, cuts are as deep as what has broken, and chance breaks nothing.
+//! Regime changes need votes from more than a third of the voters, discount only the evidence that drifted, and are not
+//! triggered by chance.
 
 use anthill_contracts::knowledge::signal::BundleClass;
 

@@ -1,4 +1,4 @@
-//! Which calls a guard matches, how far it goes, and when it gives up.
+//! Guard matching, modes and circuit breakers.
 
 use serde_json::json;
 

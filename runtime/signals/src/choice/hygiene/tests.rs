@@ -1,4 +1,4 @@
-//! What is kept out and why, what is taken out, and that no line leaves its fence.
+//! Sanitizing of signals: rejection reasons, redaction, and rendering that cannot escape its delimiters.
 
 use std::collections::BTreeMap;
 

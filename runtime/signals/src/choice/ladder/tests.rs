@@ -1,4 +1,4 @@
-//! The cheapest order by tables, and against every order that there is.
+//! The cheapest escalation order, checked with tables and against all possible orders.
 
 use anthill_contracts::job::spec::RoutingSpec;
 use proptest::prelude::*;

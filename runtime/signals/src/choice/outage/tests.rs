@@ -1,4 +1,4 @@
-//! When a tool counts as out of order, and for how long that is believed.
+//! Detection and expiry of tool outages.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The gate, the ranking, and an index that is the same however it came to be.
+//! Candidate filtering, ranking, and an index that does not depend on how it was built.
 
 use anthill_contracts::knowledge::signal::{BundleClass, Polarity, Trigger};
 use anthill_contracts::ports::clock::Timestamp;

@@ -1,4 +1,4 @@
-//! What is expected of a way of working where little is known, where much is, and after a break.
+//! The expected success of a strategy with little evidence, with much evidence, and after drift.
 
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};
 

@@ -1,4 +1,4 @@
-//! Facts survive their bytes, and bytes that are no facts cost nothing but themselves.
+//! Facts round-trip through their encodings, and an invalid value does not affect the others.
 
 use std::collections::BTreeMap;
 

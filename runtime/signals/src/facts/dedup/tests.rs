@@ -1,4 +1,4 @@
-//! What keeps an id and what changes it.
+//! The changes to a signal that preserve or alter its ID.
 
 use proptest::prelude::*;
 

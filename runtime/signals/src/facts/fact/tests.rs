@@ -1,4 +1,4 @@
-//! Facts survive their bytes whatever they say, and rows of before are read by those of after.
+//! Any fact round-trips through serialization, and rows from older versions stay readable.
 
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::{

@@ -1,4 +1,4 @@
-//! Decay against what floating point says, and the laws that readings rely on.
+//! Fixed-point decay compared with floating point, and the laws that readers of evidence rely on.
 
 use proptest::prelude::*;
 

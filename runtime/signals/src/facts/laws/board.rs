@@ -1,7 +1,7 @@
-//! Every known bug of the layer, and the hunt that has to find it.
+//! The known bugs of the learning layer, each with a randomized search that must detect it.
 //!
-//! A hunt that has never found anything proves nothing; so each plays random histories with its bug and without, and
-//! what it compares with is a second, plainer account of the same history, not a copy of the code that is hunted.
+//! A search that never fails proves nothing, so each runs random histories with and without its bug. The oracle is a
+//! second, simpler model of the same history, not a copy of the code under test.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

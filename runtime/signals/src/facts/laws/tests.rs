@@ -1,4 +1,4 @@
-//! The hunt finds nothing where nothing is, and finds each planted bug.
+//! The randomized searches pass on correct code and detect each seeded bug.
 
 use anthill_kit::extent::extent;
 

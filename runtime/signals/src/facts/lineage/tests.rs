@@ -1,4 +1,4 @@
-//! Families of signals, one of them in a circle.
+//! Revocation in lineages of signals, one of which has a cycle.
 
 use anthill_contracts::knowledge::signal::{BundleClass, Polarity, SignalBody, Trigger, Visibility};
 use anthill_contracts::ports::clock::Timestamp;

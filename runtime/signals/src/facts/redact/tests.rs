@@ -1,4 +1,4 @@
-//! Code stays as it is, and secrets do not. All examples are model-written.
+//! Redaction masks secrets and leaves code unchanged. All examples are model-written.
 
 use super::redact;
 

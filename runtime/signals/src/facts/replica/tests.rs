@@ -1,4 +1,4 @@
-//! Merging by example: each rule once, and the figures of speed and memory that the rules must not cost.
+//! One example of each merge rule, and the speed and memory targets that merging must meet.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{

@@ -1,4 +1,4 @@
-//! Facts of older programs find their tenants, and an ambiguous number finds none.
+//! Short tenant numbers in facts from older versions are mapped to full ones, unless they are ambiguous.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! What of one signal goes to the node of another tenant, and what is taken there.
+//! Cross-tenant sharing of a signal: the facts that the sender passes on and the receiver accepts.
 
 use anthill_contracts::knowledge::signal::{BundleClass, Polarity, SignalBody, Trigger};
 use anthill_contracts::ports::clock::Timestamp;

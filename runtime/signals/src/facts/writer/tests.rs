@@ -1,4 +1,4 @@
-//! How far apart two counts are.
+//! The distance between two write counters.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! How many bodies are remembered.
+//! The size limit on the set of verified blobs.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Files of large bodies, and damage to bodies.
+//! Storage of large blobs in files, and detection of corrupted blobs.
 
 use super::*;
 use crate::sqlite::options::StoreOptions;

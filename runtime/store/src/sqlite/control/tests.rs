@@ -1,4 +1,4 @@
-//! The file of small facts: its suite, whose it is, damage, and sudden death.
+//! The control database: conformance, file permissions, corruption and crash recovery.
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -1,4 +1,4 @@
-//! What lies where a new database is made.
+//! Creating a database at a path that already has files.
 
 use std::os::unix::fs::PermissionsExt as _;
 

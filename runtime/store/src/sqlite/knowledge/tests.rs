@@ -1,4 +1,5 @@
-//! The file of the knowledge: whole batches, nothing acknowledged lost, damage told, reading beside a writer.
+//! The knowledge database: atomic batches, durability of acknowledged writes, corruption reports, and reads concurrent
+//! with a writer.
 
 use anthill_conformance as conformance;
 use anthill_contracts::id::{JobId, TaskId};

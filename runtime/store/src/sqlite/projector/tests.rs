@@ -1,4 +1,4 @@
-//! What readers wait for.
+//! Synchronization between readers and the projector's rounds.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::event::Frame;

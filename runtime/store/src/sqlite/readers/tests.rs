@@ -1,4 +1,4 @@
-//! How long a list of jobs can get.
+//! The length limit of job listings.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Sums of what removed jobs have cost.
+//! Cost totals of removed jobs.
 
 use anthill_contracts::job::budget::Amount;
 

@@ -1,4 +1,4 @@
-//! Sweeps that are broken off anywhere, and appends that take up again what a sweep is about to remove.
+//! Sweeps that are interrupted at any point, and appends that reuse blobs that a sweep is about to remove.
 
 use anthill_conformance::{Lead, samples};
 use anthill_contracts::digest::Blob;

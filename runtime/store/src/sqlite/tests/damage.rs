@@ -1,4 +1,4 @@
-//! Whatever is changed behind the store's back is seen, and named by job and frame.
+//! External changes to the database are detected and reported by job and frame.
 
 use anthill_conformance::{Lead, samples};
 use anthill_contracts::ports::store::{AuditFlaw, JournalStore, Snapshot};

@@ -1,4 +1,4 @@
-//! Sudden death: what was acknowledged is there when the next process opens the directory.
+//! Crash recovery: acknowledged writes are present when the next process opens the directory.
 
 use anthill_contracts::ports::store::{JournalStore, ReadModels};
 

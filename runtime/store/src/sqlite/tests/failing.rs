@@ -1,4 +1,4 @@
-//! Failed writes stop the store; full queues and refusals do not.
+//! Failed writes stop the store; full queues and rejected requests do not.
 
 use anthill_contracts::ports::store::{Close, JournalStore, ReadModels};
 use futures::future::join_all;

@@ -1,4 +1,4 @@
-//! Which jobs grow, as one hears it who follows all of them.
+//! The change feed, which reports new frames across all jobs.
 
 use anthill_contracts::ports::store::JournalStore;
 

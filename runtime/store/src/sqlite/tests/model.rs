@@ -1,4 +1,4 @@
-//! Random histories against a model that fits on one page.
+//! Random histories, compared with a small reference model.
 
 use std::collections::HashMap;
 

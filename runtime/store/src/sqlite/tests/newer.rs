@@ -1,4 +1,4 @@
-//! Data that a newer version wrote is refused as newer, and stays as it is.
+//! Data written by a newer version is rejected as too new and left unchanged.
 
 use std::fs;
 

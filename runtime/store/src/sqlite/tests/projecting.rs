@@ -1,4 +1,4 @@
-//! The projections can be lost, broken or swapped; what is read stays the same.
+//! Query results stay the same if the projections are lost, corrupted or swapped.
 
 use std::collections::BTreeMap;
 

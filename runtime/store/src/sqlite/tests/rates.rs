@@ -1,4 +1,4 @@
-//! How fast appends are, beside the floor of the same machine in the same moment. Run by hand:
+//! Benchmark of appends against plain file writes, measured alternately on the same machine. Run it manually with
 //! `cargo test -p anthill-store rates -- --ignored --nocapture`.
 
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Reading beside a running process, and directories that cannot be opened.
+//! Read-only access concurrent with a running process, and directories that cannot be opened.
 
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

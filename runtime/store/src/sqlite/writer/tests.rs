@@ -1,4 +1,5 @@
-//! How groups are made, and that answers wait for the commit. The writer is driven by hand, without its thread.
+//! Group commit: forming groups, and acknowledging only after the commit. The tests drive the writer directly, without
+//! its thread.
 
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::{SystemClock, Timestamp};

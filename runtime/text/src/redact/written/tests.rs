@@ -1,4 +1,4 @@
-//! What is read stands where it was written.
+//! Decoded characters map back to their ranges in the original text.
 
 use super::*;
 

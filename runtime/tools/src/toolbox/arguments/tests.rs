@@ -1,4 +1,4 @@
-//! Wrong arguments are refused in words that a model can act on.
+//! Invalid arguments are rejected with messages that a model can act on.
 
 use schemars::JsonSchema;
 use serde::Deserialize;

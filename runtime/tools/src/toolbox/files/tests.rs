@@ -1,4 +1,4 @@
-//! Files are listed and read within bounds.
+//! Listing and reading files within the output limits.
 
 use serde_json::json;
 

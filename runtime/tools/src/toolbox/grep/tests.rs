@@ -1,4 +1,4 @@
-//! Lines are found in code, with numbers and offsets that lead back to them.
+//! Matching lines are reported with correct line numbers and byte offsets.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! What does not fit is cut, and said to be cut.
+//! Output over the limit is truncated and marked as truncated.
 
 use super::*;
 

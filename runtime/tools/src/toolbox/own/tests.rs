@@ -1,4 +1,4 @@
-//! What a program of a bundle is asked, what its end means, and how long its result may be.
+//! Bundle-defined program tools: their input, the meaning of their exit status, and the limit on their result.
 
 use std::collections::BTreeMap;
 

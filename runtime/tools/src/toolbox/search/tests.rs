@@ -1,4 +1,4 @@
-//! The best passage comes first, with its place.
+//! Search ranks the best passage first and reports its location.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Each job has its own view of its documents, and views end with their jobs.
+//! Each job has its own view of its documents, which is dropped when the job ends.
 
 use super::*;
 use crate::toolbox::tests::Bench;

@@ -1,4 +1,4 @@
-//! The tools that edit, on a copy in memory.
+//! The editing tools, tested on an in-memory workspace.
 
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::workspace::WorkDirectory;

@@ -1,4 +1,4 @@
-//! What agents ask for, by role and model.
+//! The contents of an agent's recall request, by role and model.
 
 use super::*;
 use crate::testing::roles;

@@ -1,4 +1,4 @@
-//! Whose artifact a task changes.
+//! Matching a task to the owner of the artifact that it changes.
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::Bundle;

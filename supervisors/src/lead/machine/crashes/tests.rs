@@ -1,4 +1,4 @@
-//! How long crashed tasks wait.
+//! Backoff of crashed tasks.
 
 use super::*;
 

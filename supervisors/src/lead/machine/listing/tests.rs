@@ -1,4 +1,4 @@
-//! Documents become items chunk by chunk.
+//! Each chunk of a document becomes one item.
 
 use anthill_contracts::job::document::{DocumentKind, Encoding};
 

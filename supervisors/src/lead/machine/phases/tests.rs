@@ -1,4 +1,4 @@
-//! A task is in one phase at a time, and the count of busy ones is what the phases say.
+//! A task is in one phase at a time, and the count of busy tasks agrees with their phases.
 
 use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::JobId;

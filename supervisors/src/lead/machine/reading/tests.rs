@@ -1,4 +1,4 @@
-//! What is found in outputs: conditions, lists, and what is told where there is none.
+//! Evaluating conditions and extracting lists from node outputs, and the messages when either fails.
 
 use serde_json::json;
 

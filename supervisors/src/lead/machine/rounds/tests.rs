@@ -1,4 +1,4 @@
-//! What a subplan is told of its earlier rounds.
+//! The feedback that a subplan receives from its earlier rounds.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What a job begins with is on record before anybody is shown anything, and every lead goes by it.
+//! A job's knowledge snapshot is journaled before the first recall, and every later lead uses it.
 
 use anthill_contracts::knowledge::recall::Cut;
 

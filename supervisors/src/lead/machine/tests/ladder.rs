@@ -1,4 +1,4 @@
-//! Tasks that larger models of a list take over, and those that none does.
+//! Escalation of tasks to larger models, and the cases in which none takes over.
 
 use anthill_contracts::id::{JobId, ReceiptId};
 use anthill_contracts::job::level::Level;

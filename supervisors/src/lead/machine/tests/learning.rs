@@ -1,4 +1,4 @@
-//! What a job takes from the knowledge and hands back, and that it waits for no knowledge that is away.
+//! A job's recalls and outcome reports. A job does not wait for an unavailable knowledge actor.
 
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_contracts::id::{JobId, ReceiptId};

@@ -1,4 +1,4 @@
-//! Documents that could not be read are told and tried again, and what changed is set aside.
+//! Unread documents are reported and retried, and work on changed documents is invalidated.
 
 use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::{JobId, StepId, TaskId};

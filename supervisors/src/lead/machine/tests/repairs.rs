@@ -1,4 +1,4 @@
-//! Plans that change under way: a planner writes its plan anew after a failure, and a person calls a part of the work wrong.
+//! Plans that change during a job: the planner replans after a failure, or a person rejects part of the work.
 
 use anthill_actors::agent::{AgentEvent, AgentKey, AgentKind, AgentReport, Reservation};
 use anthill_contracts::id::{JobId, NodeId, StepId};

@@ -1,5 +1,5 @@
-//! What the simulator found, told step by step. Its seeds change their histories whenever the simulator grows; these
-//! stay.
+//! Step-by-step regression tests for bugs that the simulator found. Its seeds cannot serve as such, because their
+//! histories change whenever it is extended.
 
 use anthill_actors::agent::{AgentCommand, AgentEvent, AgentKey, AgentKind, AgentReport, Reservation};
 use anthill_actors::planner::PROPOSALS_MAX;

@@ -1,4 +1,4 @@
-//! A world for the lead: a journal that is always durable, and agents that do as they are told.
+//! A simulated environment for the lead, with an always durable journal and scripted agents.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

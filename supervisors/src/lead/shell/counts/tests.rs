@@ -1,4 +1,4 @@
-//! Which ends of agents count as work on what was not the newest any more.
+//! Metrics derived from journal events, including work that finished on superseded inputs.
 
 use std::sync::Arc;
 

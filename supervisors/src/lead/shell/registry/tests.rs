@@ -1,4 +1,4 @@
-//! Keys change hands; crashes must not.
+//! An agent key can be reused, but an exit must not be attributed to the key's next agent.
 
 use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::{JobId, TaskId};

@@ -1,4 +1,4 @@
-//! What is read of a page's source.
+//! Tests of parsing manual page sources.
 
 use super::*;
 

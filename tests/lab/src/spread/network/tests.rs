@@ -1,6 +1,6 @@
-//! Machines talk over a network that loses, doubles and delays, and end with the same facts.
+//! Tests that replicas converge over a network that loses, duplicates and delays messages.
 //!
-//! Every schedule comes from a seed, which a failure names.
+//! Every schedule is derived from a seed, which is printed on failure.
 
 use std::collections::BTreeSet;
 

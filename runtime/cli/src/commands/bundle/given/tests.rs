@@ -1,4 +1,4 @@
-//! Everything that a bundle grants itself is seen, and nothing is said of what is usual.
+//! Tests that every permission that a bundle grants itself is listed, and that defaults are omitted.
 
 use anthill_bundle::folder::{self, Files, Known};
 

@@ -1,4 +1,4 @@
-//! When a tenant is told to be at its limit, and what is told of a fleet.
+//! Tests of the warnings about tenant limits and fleet health.
 
 use anthill_contracts::job::budget::{Amount, Limits};
 use anthill_contracts::job::level::Level;

@@ -1,4 +1,4 @@
-//! By which names nodes are told.
+//! Tests of the display names of nodes.
 
 use anthill_contracts::knowledge::signal::BundleClass;
 

@@ -1,4 +1,4 @@
-//! What people read of models.
+//! Tests of the table of models.
 
 use anthill_signals::base::Interval;
 

@@ -1,4 +1,4 @@
-//! What people are shown of a long list.
+//! Tests of truncating long lists.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Which scores count, and that a sum is what its tasks say.
+//! Tests of the scores that count toward a job's score, and that the sum matches its tasks.
 
 use super::*;
 use crate::id::ToolCallId;

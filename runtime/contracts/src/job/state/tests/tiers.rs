@@ -1,4 +1,4 @@
-//! A task that larger models of its list take over.
+//! Tests of a task's state across escalations to larger models.
 
 use super::*;
 use crate::job::event::Escalation;

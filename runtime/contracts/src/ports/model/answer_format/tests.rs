@@ -1,4 +1,4 @@
-//! A description has every part of its schema.
+//! Tests that an answer format's description covers its whole schema.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Costs follow the cache and the tier, and the dearest rates bound them.
+//! Tests that costs depend on caching and the price tier, and that the highest rates are an upper bound.
 
 use super::{Price, Rates, Usage};
 

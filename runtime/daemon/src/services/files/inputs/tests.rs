@@ -1,4 +1,4 @@
-//! The uploads that journaled paths name.
+//! Tests of finding the upload that a journaled path refers to.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! A round is told when it is over, however often it has to be asked for.
+//! Tests that the result of a long collection round can be polled until it finishes.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! An audit lists each call once, however its pages fall.
+//! Tests that an audit lists each call once, regardless of page boundaries.
 
 use anthill_contracts::ports::clock::Timestamp;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! How much is remembered.
+//! Tests of the limits on the cached index of each job's blobs.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tenants at their limits, and beside others.
+//! Tests of job slots: per-tenant limits and fairness between tenants.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Daemons that die over some of their jobs, or of something else: the deadly jobs are found, and no others.
+//! Tests of crash loop detection: jobs that crash the daemon are identified, and unrelated crashes blame no job.
 
 use std::collections::BTreeSet;
 

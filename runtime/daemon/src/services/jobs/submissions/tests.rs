@@ -1,4 +1,4 @@
-//! Whose a key is.
+//! Tests of the scope of idempotency keys and of the request hash.
 
 use anthill_contracts::ports::identity::Role;
 

@@ -1,4 +1,4 @@
-//! Jobs that kill nodes are set aside, and their neighbours are not.
+//! Tests that jobs that crash nodes are quarantined, and that other jobs on those nodes are not.
 
 use anthill_contracts::id::{JobId, TenantId};
 

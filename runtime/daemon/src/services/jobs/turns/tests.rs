@@ -1,4 +1,4 @@
-//! Names that callers wait for.
+//! Tests of the keyed lock.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Keys and tokens side by side, with an issuer that counts how often it is asked.
+//! Tests of API keys and tokens together, with an issuer that counts its requests.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! What a revocation has reached on other nodes, some of which do not answer.
+//! Tests of a revocation's impact on other nodes, some of which do not reply.
 
 use futures::future::BoxFuture;
 

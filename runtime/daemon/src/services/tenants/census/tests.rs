@@ -1,4 +1,4 @@
-//! What a round tells of jobs that run, wait, have paused, or say nothing.
+//! Tests of the statistics on running, waiting, paused and idle jobs.
 
 use anthill_contracts::job::budget::{Amount, Limits, Usd};
 use anthill_contracts::ports::operations::PeriodLimits;

@@ -1,4 +1,4 @@
-//! What is read of the environment and of answers.
+//! Tests of parsing the collector's configured headers and endpoint, and its responses.
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTracePartialSuccess;
 

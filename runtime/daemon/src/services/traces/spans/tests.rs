@@ -1,4 +1,4 @@
-//! Journals that are written by hand, and the spans that they tell.
+//! Tests of the spans derived from synthetic journals.
 
 use std::collections::HashSet;
 use std::sync::Arc;

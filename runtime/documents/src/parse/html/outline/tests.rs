@@ -1,4 +1,4 @@
-//! Pages that nest, hide and never close come to a bound.
+//! Limits on pages with deeply nested, hidden or unclosed elements.
 
 use super::*;
 

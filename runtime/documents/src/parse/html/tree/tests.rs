@@ -1,4 +1,4 @@
-//! What stands in a tree says what its elements mean.
+//! An element's descendants can change whether it is visible.
 
 use super::*;
 

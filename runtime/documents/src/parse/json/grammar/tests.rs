@@ -1,4 +1,4 @@
-//! Data is told from texts that look like it.
+//! JSON-like data is distinguished from text that resembles it.
 
 use super::is_data;
 

@@ -1,4 +1,4 @@
-//! Nodes that ask one provider with the same key, and tell each other what they find as their daemons have them do it.
+//! Tests of nodes that call one provider with the same key, and exchange their observations as daemons do.
 
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::fleet::ProviderPace;

@@ -1,4 +1,4 @@
-//! Long words are data.
+//! Stop words, stemming and the limit on word length.
 
 use super::*;
 

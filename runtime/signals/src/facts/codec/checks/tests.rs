@@ -1,4 +1,4 @@
-//! Each limit, and one more.
+//! Each limit, tested at its maximum and one above.
 
 use std::collections::BTreeMap;
 

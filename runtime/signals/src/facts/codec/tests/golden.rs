@@ -1,4 +1,5 @@
-//! What was written once stays readable, byte by byte: the kinds that are known, and the form of all that are to come.
+//! Golden bytes: existing encodings stay readable, both of the known fact kinds and of the generic form for future
+//! kinds.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Bytes from somebody who means harm, or from a wire that loses them: never a panic, never a large allocation.
+//! Malicious or corrupted input never causes a panic or a large allocation.
 
 use anthill_kit::extent::extent;
 

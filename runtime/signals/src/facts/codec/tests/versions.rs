@@ -1,4 +1,4 @@
-//! What one version may ask of another: known kinds say no more than they say, unknown ones are taken whole.
+//! Compatibility between versions: known kinds allow no extra bytes, and unknown kinds are accepted unchanged.
 
 use super::super::bytes::{ByteReader, put_count};
 use super::*;

@@ -1,4 +1,4 @@
-//! Lists and texts are refused by their lengths, before they are read.
+//! Oversized lists and strings are rejected by their length prefix, before they are read.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What fits into a packed cell.
+//! Value ranges of a packed cell.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! How many streams are followed.
+//! Limits on the number of tracked streams.
 
 use anthill_contracts::knowledge::signal::Origin;
 

@@ -1,4 +1,4 @@
-//! What cannot be read is kept like all other facts, within its bounds.
+//! Extension facts are stored like all other facts, within their size limits.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Origin;

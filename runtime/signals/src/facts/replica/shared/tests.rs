@@ -1,4 +1,4 @@
-//! The shared collections against those of the standard library, with a copy taken at every step.
+//! Compares the shared collections with their standard library counterparts, cloning at every step.
 
 use proptest::prelude::*;
 

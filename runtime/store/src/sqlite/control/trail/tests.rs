@@ -1,4 +1,4 @@
-//! The audit log's hash chains: tampering is reported and stays reported, and retention is not.
+//! Hash chains of the audit log: tampering is reported persistently, and retention does not count as tampering.
 
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{StoreError, TrailReport};

@@ -1,4 +1,4 @@
-//! Pages of listed hosts are read, and none besides; what was secret in a request does not come back.
+//! Only pages of listed hosts are fetched, and secrets sent in a request are redacted from the response.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

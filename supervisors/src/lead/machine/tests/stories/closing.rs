@@ -1,4 +1,4 @@
-//! What still happens while a job is about to pause.
+//! Behaviour of a job that is about to pause.
 
 use anthill_contracts::id::{ArtifactId, ToolCallId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust};

@@ -1,4 +1,4 @@
-//! Jobs that wait for people, and what people ask of a job while a lead works on it.
+//! Jobs that wait for a person's answer, and requests from people while a lead is running.
 
 use std::collections::BTreeMap;
 

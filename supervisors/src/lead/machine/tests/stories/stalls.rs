@@ -1,4 +1,4 @@
-//! Attempts that got nowhere: what the next agent is started with, and when the task fails.
+//! Stalled attempts: the context that the next agent receives, and the point at which the task fails.
 
 use anthill_actors::worker::WorkerTask;
 

@@ -1,4 +1,4 @@
-//! Random schedules of faults, and what must hold at their end.
+//! Random fault schedules, and the invariants that must hold at their end.
 
 use anthill_signals::facts::replica::{Delta, Span};
 

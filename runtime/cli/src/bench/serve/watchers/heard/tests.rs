@@ -1,4 +1,4 @@
-//! Events that are missing or come twice are noticed, wherever the stream is cut.
+//! Tests that missing and duplicate events are detected, however the stream is split.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Two jobs beside each other: what differs is told with both sides, and what is the same is only named.
+//! Tests of comparing two jobs: differences show both values, and equal subjects are only named.
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{ArtifactId, ReceiptId, StepId};

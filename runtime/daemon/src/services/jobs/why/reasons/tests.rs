@@ -1,4 +1,4 @@
-//! Each thing that can be in the way of a job, with the words and the command that its owner reads.
+//! Tests of each reason that can block a job, with its message and suggested command.
 
 use std::time::Duration;
 

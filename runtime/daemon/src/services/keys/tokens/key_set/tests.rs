@@ -1,4 +1,4 @@
-//! Which keys of a provider count, and how often it is asked for them.
+//! Tests of caching an issuer's keys and of limiting how often they are fetched.
 
 use super::super::jwk::public_keys;
 use super::super::testing::listed;

@@ -1,4 +1,4 @@
-//! Which tokens are accepted, and whom they stand for.
+//! Tests of token validation and of mapping a token to its caller.
 
 use std::collections::BTreeMap;
 

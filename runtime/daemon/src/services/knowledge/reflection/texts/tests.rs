@@ -1,4 +1,4 @@
-//! Long attempts, and answers of several lines.
+//! Tests of shortening long attempts, and of extracting lessons from multi-line answers.
 
 use super::*;
 

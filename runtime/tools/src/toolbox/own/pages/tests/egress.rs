@@ -1,7 +1,7 @@
 //! Attempts to make a tool request a host that its file does not list.
 //!
-//! Every URL and address is checked against the functions that decide. A real client gets only those that lead to a canary on
-//! loopback, so no packet leaves the machine even if the guard is broken.
+//! Every URL and address is tested against the guard's decision functions. A real client is given only URLs that lead
+//! to a canary on loopback, so no packet leaves the machine even if the guard is broken.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener as Listener};
 use std::sync::Mutex;
